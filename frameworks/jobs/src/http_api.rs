@@ -8,6 +8,7 @@ mod session;
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{self, DefaultBodyLimit, Path, Query};
@@ -27,13 +28,17 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::oneshot;
 
-use crate::outputs::{self, Cleaned, Removal, Sandbox, TaskOutputs};
+use crate::outputs::{self, Cleaned, KeptResults, Removal, Sandbox, StepOutputs, TaskOutputs};
 use crate::scheduler::{Change, Jobs, Repeatable, Request, Retry};
 use crate::spec::{BYTES_MAX, JobSpec, file};
 use crate::status::{Accepted, CancelledTasks, JobStatus, Removed};
 use crate::uploads::{self, Uploads};
 pub(crate) use session::Api;
 use session::{Pending, Session, Transfer};
+
+/// The wait for the search of outputs on agents with new ids.
+const SEARCH_POLLS: u32 = 20;
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
 type Reply<T> = Result<Json<T>, RequestError>;
 type Changed<T> = Reply<Accepted<T>>;
@@ -46,6 +51,11 @@ struct FilePart {
     path: String,
     #[serde(default)]
     offset: u64,
+}
+
+#[derive(serde::Deserialize)]
+struct AgentFilter {
+    agent: Option<String>,
 }
 
 pub(crate) fn router(api: Arc<Api>, uploads: Arc<Uploads>, is_connected: Arc<AtomicBool>) -> Router {
@@ -71,10 +81,11 @@ pub(crate) fn router(api: Arc<Api>, uploads: Arc<Uploads>, is_connected: Arc<Ato
         .route("/v1/jobs/{id}/tasks/cancel", post(cancel_tasks))
         .route("/v1/jobs/{id}/tasks/retry", post(retry_tasks))
         .route("/v1/jobs/{id}/clean", post(clean))
-        .route("/v1/jobs/{id}/outputs", query(Jobs::list_outputs))
+        .route("/v1/jobs/{id}/outputs", get(list_outputs))
         .route("/v1/jobs/{id}/outputs/{step}/{index}", get(list_task_outputs))
         .route("/v1/jobs/{id}/outputs/{step}/{index}/file", get(read_output))
         .route("/v1/plan", post(plan))
+        .route("/v1/results", get(kept_results))
         .route("/metrics", get(metrics))
         .route("/health", get(health))
         .with_state(api.clone())
@@ -189,6 +200,7 @@ async fn retry_tasks(
 /// Asks the agents for lost outputs, and checks the job as the retry changes it.
 async fn check_retry(session: &Session, id: String, body: &[u8]) -> Result<(Retry, Vec<String>), RequestError> {
     let options = decode(body, "the fields tasks, force, job, upload and fields")?;
+    search_outputs(session, &id).await?;
     let stored = session.call(move |jobs, context, caller| ready(jobs.stored_outputs(context, &caller, &id)).boxed());
     let stored = stored.await?;
     let retry = Retry {
@@ -227,7 +239,7 @@ async fn clean(Transfer(session): Transfer, request: RequestId, Path(id): Path<S
     }
 
     let job = id.clone();
-    let removal = session.call(move |jobs, context, caller| ready(jobs.plan_cleaning(context, &caller, &job)).boxed());
+    let removal = session.call(move |jobs, context, caller| ready(jobs.begin_cleaning(context, &caller, &job)).boxed());
     let cleaned = remove_results(&session, removal.await?).await?;
     let accepted = session.change(request, |jobs, context, change| {
         jobs.cleaned(context, change, id, cleaned).boxed()
@@ -254,13 +266,41 @@ async fn remove(Transfer(session): Transfer, request: RequestId, Path(id): Path<
 
 async fn remove_results(session: &Session, removal: Removal) -> Result<Cleaned, RequestError> {
     let cleaned = removal.run(&session.api.masters).await;
-    let refreshed = session.call(move |jobs, _, _| {
-        jobs.refresh_results(&removal.groups);
+    let refreshed = session.call(|jobs, _, _| {
+        jobs.refresh_results();
         ready(Ok(())).boxed()
     });
     // A scheduler that misses this learns of the removal from the agents.
     let _ = refreshed.await;
     cleaned
+}
+
+async fn kept_results(session: Session, Query(AgentFilter { agent }): Query<AgentFilter>) -> Reply<KeptResults> {
+    let kept = session.read(move |jobs, caller| Ok(jobs.kept_results(caller, agent.as_deref())));
+    kept.await.map(Json)
+}
+
+/// Waits until the agents with new ids have reported which outputs of a run they have.
+async fn search_outputs(session: &Session, id: &str) -> Result<(), RequestError> {
+    for _ in 0..SEARCH_POLLS {
+        let id = id.to_owned();
+        let is_searching =
+            session.call(|jobs, _, caller| async move { Ok(jobs.search_outputs(&caller, &id).await) }.boxed());
+        if !is_searching.await? {
+            break;
+        }
+        tokio::time::sleep(SEARCH_INTERVAL).await;
+    }
+    Ok(())
+}
+
+async fn list_outputs(Transfer(session): Transfer, Path(id): Path<String>) -> Reply<Vec<StepOutputs>> {
+    // The list itself needs no master.
+    let _ = search_outputs(&session, &id).await;
+    session
+        .read(move |jobs, caller| jobs.list_outputs(caller, &id))
+        .await
+        .map(Json)
 }
 
 async fn list_task_outputs(Transfer(session): Transfer, task: TaskPath) -> Reply<TaskOutputs> {

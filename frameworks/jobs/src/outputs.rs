@@ -69,6 +69,17 @@ pub struct Cleaned {
     pub problems: Vec<String>,
 }
 
+/// The results that agents keep for the roles that the caller may list.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct KeptResults {
+    /// Their size on all agents. A role's size does not include the roles below it.
+    pub bytes_by_role: BTreeMap<String, u64>,
+    /// The ids of the runs with results on the requested agent, newest first.
+    pub runs: Vec<String>,
+}
+
 /// The digest of the manifest that a terminal status reports.
 pub(crate) fn manifest(status: &TaskStatus) -> Option<String> {
     let digest = proffer_proto::results::manifest(status).filter(|digest| digest.len() == Manifest::DIGEST_DIGITS);

@@ -13,8 +13,8 @@ use proffer_sdk::restart_backoff::delay_ms;
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
-use crate::cause::{Cause, Outcome};
-use crate::indices::{CHUNK_TASKS, Indices, chunks_of};
+use crate::cause::{Cause, Outcome, StartProblem};
+use crate::indices::{CHUNK_TASKS, Indices, chunk_of, chunks_of};
 use crate::spec::{GANG_MAX, StepSpec};
 
 // A gang (tasks that start together) must fit into one chunk, so that its state changes in one write.
@@ -24,6 +24,15 @@ const _: () = assert!(GANG_MAX <= CHUNK_TASKS);
 const DROPS_MAX: u32 = 20;
 
 const DROP_DELAY_MAX_MS: u64 = 1000;
+
+/// The number of a task's failed starts that use no retry.
+const FREE_STARTS: u32 = 3;
+
+const START_DELAY_MS: u64 = 500;
+const START_DELAY_MAX_MS: u64 = 30_000;
+
+/// While this many tasks wait after a refusal, no unstarted task is launched, because it would be refused too.
+const REFUSED_MAX: usize = 32;
 
 /// While this many tasks wait for a retry, no unstarted task is launched. This bounds the state of a step whose tasks
 /// all fail.
@@ -46,12 +55,18 @@ pub(crate) struct Progress {
     /// The checksums of the outputs of those attempts. Older agents report none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) manifests: BTreeMap<u32, String>,
+    /// The suffixes of the attempts whose outputs a retry has discarded, until their tasks succeed again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) discarded: BTreeMap<u32, String>,
     /// Sorted by cause.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) failed: Vec<(Cause, Indices)>,
     /// The cancelled tasks that were never launched, if the step has `at_most_once`.
     #[serde(skip_serializing_if = "Indices::is_empty")]
     unlaunched: Indices,
+    /// The index and the message of the latest problem with a start, until that task runs.
+    #[serde(skip)]
+    pub(crate) start_problem: Option<(u32, String)>,
 }
 
 /// A launched task.
@@ -68,6 +83,8 @@ pub(crate) struct Attempt {
     /// True if this scheduler process has asked the master to kill the task.
     #[serde(skip)]
     pub(crate) is_killed: bool,
+    #[serde(skip)]
+    problem: StartProblem,
 }
 
 /// The counters of a task's earlier attempts.
@@ -76,6 +93,12 @@ pub(crate) struct AttemptCounts {
     pub(crate) retries: u32,
     /// Consecutive dropped launches.
     drops: u32,
+    /// The failed starts that have used no retry.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    failed_starts: u32,
+    /// Consecutive refusals by agents.
+    #[serde(skip)]
+    refusals: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -83,6 +106,10 @@ struct Retry {
     due_ms: Millis,
     #[serde(flatten)]
     used: AttemptCounts,
+}
+
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
 }
 
 fn within<T: Clone>(map: &BTreeMap<u32, T>, range: RangeInclusive<u32>) -> BTreeMap<u32, T> {
@@ -103,11 +130,13 @@ impl Progress {
             succeeded: chunks.iter().flat_map(|chunk| chunk.succeeded.ranges()).collect(),
             sandboxes: chunks.iter().flat_map(|chunk| chunk.sandboxes.clone()).collect(),
             manifests: chunks.iter().flat_map(|chunk| chunk.manifests.clone()).collect(),
+            discarded: chunks.iter().flat_map(|chunk| chunk.discarded.clone()).collect(),
             failed: failed
                 .into_iter()
                 .map(|(cause, ranges)| (cause, ranges.into_iter().collect()))
                 .collect(),
             unlaunched: chunks.iter().flat_map(|chunk| chunk.unlaunched.ranges()).collect(),
+            start_problem: None,
         };
         let pending = progress
             .active
@@ -134,8 +163,10 @@ impl Progress {
             succeeded: self.succeeded.within(range()),
             sandboxes: within(&self.sandboxes, range()),
             manifests: within(&self.manifests, range()),
+            discarded: within(&self.discarded, range()),
             failed: failed.filter(|(_, indices)| !indices.is_empty()).collect(),
             unlaunched: self.unlaunched.within(range()),
+            start_problem: None,
         }
     }
 
@@ -175,13 +206,16 @@ impl Progress {
 
     /// The chunks that must be stored.
     pub(crate) fn stored_chunks(&self, spec: &StepSpec) -> BTreeSet<u32> {
-        chunks_of(&spec.indices().without(&self.unstarted))
+        let mut chunks = chunks_of(&spec.indices().without(&self.unstarted));
+        chunks.extend(self.discarded.keys().map(|index| chunk_of(*index)));
+        chunks
     }
 
     /// The number of tasks that may be launched now. For a gang, that is all or none.
     pub(crate) fn launchable(&self, spec: &StepSpec, now: Millis) -> u64 {
         let due = self.retrying.values().filter(|retry| retry.due_ms <= now).count() as u64;
-        let unstarted = if self.retrying.len() < RETRYING_MAX {
+        let refused = self.retrying.values().filter(|retry| retry.used.refusals > 0).count();
+        let unstarted = if self.retrying.len() < RETRYING_MAX && refused < REFUSED_MAX {
             self.unstarted.len()
         } else {
             0
@@ -225,8 +259,23 @@ impl Progress {
                 used,
                 is_cancelled: false,
                 is_killed: false,
+                problem: StartProblem::default(),
             },
         );
+    }
+
+    /// Records why an active task does not start.
+    pub(crate) fn report_start_problem(&mut self, spec: &StepSpec, index: u32, problem: StartProblem, message: String) {
+        // The last member to stop decides on the retry of a gang.
+        let affected = if spec.gang.is_some() {
+            0..=u32::MAX
+        } else {
+            index..=index
+        };
+        for (_, attempt) in self.active.range_mut(affected) {
+            attempt.problem = problem;
+        }
+        self.start_problem = Some((index, message));
     }
 
     /// Records the outcome of an active task, and schedules a retry if the step allows one and `may_retry` is true.
@@ -234,15 +283,20 @@ impl Progress {
     /// The members of a gang count as failed until the last one has stopped. Then all are retried, or none.
     pub(crate) fn finish(&mut self, spec: &StepSpec, now: Millis, index: u32, outcome: Outcome, may_retry: bool) {
         let Some(Attempt {
-            used, suffix, agent_id, ..
+            used,
+            suffix,
+            agent_id,
+            problem,
+            ..
         }) = self.active.remove(&index)
         else {
             return;
         };
-        let next = |causes: &[Cause]| retry(spec, now, used, causes).filter(|_| may_retry);
+        let next = |causes: &[Cause]| retry(spec, now, used, problem, causes).filter(|_| may_retry);
         match outcome {
             Ok(()) => {
                 self.succeeded.add(&Indices::one(index));
+                self.discarded.remove(&index);
                 self.sandboxes
                     .extend((!spec.outputs.is_empty()).then_some((index, (suffix, agent_id))));
             }
@@ -254,11 +308,11 @@ impl Progress {
         if spec.gang.is_some() && self.active.is_empty() {
             let causes: Vec<Cause> = self.failed.iter().map(|(cause, _)| *cause).collect();
             if let Some(retry) = next(&causes) {
-                let retrying = spec.indices().iter().map(|index| (index, retry)).collect();
-                *self = Self {
-                    retrying,
-                    ..Self::default()
-                };
+                self.reset(&spec.indices());
+                self.retrying = std::mem::take(&mut self.unstarted)
+                    .iter()
+                    .map(|index| (index, retry))
+                    .collect();
             }
         }
     }
@@ -299,9 +353,17 @@ impl Progress {
         cancelled
     }
 
-    /// Makes tasks unstarted, and forgets their results and used retries. None of them may be active.
+    /// Marks the outputs of tasks for deletion.
+    pub(crate) fn discard(&mut self, indices: &Indices) {
+        let selected = self.sandboxes.iter().filter(|(index, _)| indices.contains(**index));
+        self.discarded
+            .extend(selected.map(|(index, (suffix, _))| (*index, suffix.clone())));
+    }
+
+    /// Makes tasks unstarted, discards their results and forgets their used retries. None of them may be active.
     pub(crate) fn reset(&mut self, indices: &Indices) {
         self.retrying.retain(|index, _| !indices.contains(*index));
+        self.discard(indices);
         self.sandboxes.retain(|index, _| !indices.contains(*index));
         self.manifests.retain(|index, _| !indices.contains(*index));
         self.succeeded.remove(indices);
@@ -323,11 +385,34 @@ impl Progress {
 }
 
 /// The next attempt after a task, or the members of a gang, failed with these causes.
-fn retry(spec: &StepSpec, now: Millis, used: AttemptCounts, causes: &[Cause]) -> Option<Retry> {
+fn retry(spec: &StepSpec, now: Millis, used: AttemptCounts, problem: StartProblem, causes: &[Cause]) -> Option<Retry> {
     let after = |delay_ms: u64, retries, drops| Retry {
         due_ms: now + delay_ms as Millis,
-        used: AttemptCounts { retries, drops },
+        used: AttemptCounts {
+            retries,
+            drops,
+            refusals: 0,
+            ..used
+        },
     };
+    let requeue = |failed_starts: u32, refusals: u32| Retry {
+        due_ms: now + delay_ms(failed_starts.max(refusals), START_DELAY_MS, 2.0, START_DELAY_MAX_MS) as Millis,
+        used: AttemptCounts {
+            retries: used.retries,
+            drops: 0,
+            failed_starts,
+            refusals,
+        },
+    };
+    let may_repeat_start = match problem {
+        StartProblem::Refused => return Some(requeue(0, used.refusals.saturating_add(1))),
+        StartProblem::Aborted => true,
+        StartProblem::Unknown => !spec.at_most_once,
+        StartProblem::Permanent => false,
+    };
+    if may_repeat_start && causes.contains(&Cause::LaunchFailed) && used.failed_starts < FREE_STARTS {
+        return Some(requeue(used.failed_starts + 1, 0));
+    }
     if causes.contains(&Cause::Dropped) {
         let drops = used.drops + 1;
         return (drops < DROPS_MAX)

@@ -1,4 +1,4 @@
-//! The state with which a finished run continues after `job retry`.
+//! The state with which a run continues after `job retry`.
 //!
 //! A step that depends on an unfinished step has no results. So if a task runs again, all steps downstream of it start
 //! over, and their conditions are evaluated again.
@@ -34,7 +34,10 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
             (_, None) => unsuccessful = all.without(&progress.succeeded),
         }
         if inputs.contains(&step) || options.tasks.indices.is_none() && selected.is_none_or(|other| other == step) {
-            let gone = finished.stored_outputs(step).filter(|(_, id, _)| lost.contains(id));
+            let is_deleted = |index| finished.record.is_cleaned || progress.discarded.contains_key(&index);
+            let gone = finished
+                .stored_outputs(step)
+                .filter(|(index, id, _)| is_deleted(*index) || lost.contains(id));
             required.add(&gone.map(|(index, ..)| index).collect());
         }
         if step_spec.at_most_once && !options.force {
@@ -54,7 +57,11 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
         if step_spec.gang.is_some() && !required.is_empty() {
             required = all.clone();
         }
+        if finished.record.is_cleaned {
+            progress.discard(&all);
+        }
         progress.reset(&required);
+        progress.start_problem = None;
         if state == StepState::Waiting {
             // Unstarted tasks that are not selected must not start.
             progress.cancel(step_spec, &all.without(&required));
@@ -72,9 +79,33 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
         return Err(nothing_to_retry(finished, selected, is_restricted));
     }
     run.remove_stale_examples();
+    run.record.is_cleaned = false;
     let has_results = |step: usize| !run.steps[step].succeeded.is_empty();
     let changed = spec.changed(options, &first_steps, has_results)?;
     run.set_spec(changed);
+    Ok(run)
+}
+
+/// Returns a waiting run with the changes of a retry. No task is repeated.
+pub(crate) fn change_waiting(waiting: &Run, options: &RetryOptions) -> Result<Run, RequestError> {
+    let states = waiting.step_states();
+    let steps = match waiting.spec.selected_step(&options.tasks)? {
+        Some(step) => vec![step],
+        None => (0..states.len())
+            .filter(|step| states[*step] == StepState::Waiting)
+            .collect(),
+    };
+    let has_results = |step: usize| !waiting.steps[step].succeeded.is_empty();
+    let mut run = waiting.clone();
+    run.set_spec(waiting.spec.changed(options, &steps, has_results)?);
+
+    // A lower `max_failures` may leave nothing to run.
+    if run.result().is_some() || steps.iter().any(|step| states[*step].is_final()) {
+        return Err(RequestError::conflict(format!(
+            "the change applies to no task of `{}` that can still start; cancel the run, and then retry it",
+            run.id()
+        )));
+    }
     Ok(run)
 }
 

@@ -1,7 +1,7 @@
 //! One run of a job: the states of its steps, its cancellation and its result.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use proffer_proto::internal::restore::checksum;
 use serde::{Deserialize, Serialize};
@@ -20,8 +20,8 @@ const EXAMPLES_MAX: usize = 32;
 
 const MESSAGE_BYTES_MAX: usize = 512;
 
-/// The approximate stored size of a sample failure.
-const EXAMPLE_BYTES: u64 = 2048;
+/// The approximate stored size of a sample failure, without its texts.
+const EXAMPLE_BYTES: usize = 128;
 
 /// The approximate stored size of the location and the checksum of a task's outputs.
 const SANDBOX_BYTES: u64 = 88;
@@ -38,8 +38,10 @@ pub(crate) struct Run {
     pub(crate) record: RunRecord,
     /// In the order of the specification.
     pub(crate) steps: Vec<Progress>,
-    /// The size of the specification, the chunks of task states and the locations of outputs.
+    /// The size of the specification, the chunks of task states and the locations of outputs, if all tasks succeed.
     base_size: u64,
+    /// The part of `base_size` that the finished run has used.
+    used_size: OnceLock<u64>,
     /// The checksum of the specification.
     pub(crate) checksum: u32,
 }
@@ -63,6 +65,9 @@ pub(crate) struct RunRecord {
     pub(crate) earlier_failures: BTreeMap<usize, u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) receipts: Vec<Receipt>,
+    /// True if the results have expired, or `job clean` has deleted them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_cleaned: bool,
 }
 
 /// The first task of a step that failed with a given cause.
@@ -85,6 +90,7 @@ impl Run {
                 .map(|(position, step)| Progress::new(step, chunks(position)))
                 .collect(),
             base_size: size_of_spec(&spec),
+            used_size: OnceLock::new(),
             checksum: checksum(&*spec),
             spec,
             record,
@@ -93,6 +99,7 @@ impl Run {
 
     pub(crate) fn set_spec(&mut self, spec: JobSpec) {
         self.base_size = size_of_spec(&spec);
+        self.used_size = OnceLock::new();
         self.checksum = checksum(&spec);
         self.spec = Arc::new(spec);
     }
@@ -126,11 +133,50 @@ impl Run {
             .map(move |(index, (suffix, agent_id))| (*index, self.attempt_id(step, *index, suffix), agent_id.as_str()))
     }
 
+    /// The agent id of each attempt that has succeeded with outputs.
+    pub(crate) fn output_holders(&self) -> impl Iterator<Item = &String> {
+        let places = self.steps.iter().flat_map(|step| step.sandboxes.values());
+        places.map(|(_, agent_id)| agent_id)
+    }
+
+    pub(crate) fn output_count(&self) -> usize {
+        self.steps.iter().map(|step| step.sandboxes.len()).sum()
+    }
+
+    /// Returns true if agents keep outputs, or the logs of failed tasks, for this run.
+    pub(crate) fn has_results(&self) -> bool {
+        let mut failed = self.steps.iter().flat_map(|step| &step.failed);
+        !self.record.is_cleaned && (self.output_count() > 0 || failed.any(|(cause, _)| cause.has_output()))
+    }
+
+    /// The number of chunks of task states. It is zero until a task is launched or cancelled.
+    pub(crate) fn stored_chunk_count(&self) -> usize {
+        let steps = self.steps.iter().zip(&self.spec.steps);
+        steps.map(|(progress, spec)| progress.stored_chunks(spec).len()).sum()
+    }
+
+    pub(crate) fn discarded_count(&self) -> usize {
+        self.steps.iter().map(|step| step.discarded.len()).sum()
+    }
+
     /// The run's estimated stored size in bytes, which counts towards the limits of its team (its top-level role).
     pub(crate) fn size(&self) -> u64 {
-        let failures = self.record.examples.len() as u64 * EXAMPLE_BYTES + self.record.agent_failures.size();
+        let measure = || {
+            let locations = (self.output_count() + self.discarded_count()) as u64 * SANDBOX_BYTES;
+            self.spec.encode().len() as u64 + self.stored_chunk_count() as u64 * CHUNK_BYTES + locations
+        };
+        let base = if self.is_finished() {
+            *self.used_size.get_or_init(measure)
+        } else {
+            self.base_size
+        };
+        let example_size = |example: &SampleFailure| {
+            EXAMPLE_BYTES + example.message.len() + example.output.as_ref().map_or(0, String::len)
+        };
+        let failures =
+            self.record.examples.iter().map(example_size).sum::<usize>() as u64 + self.record.agent_failures.size();
         let receipts: u64 = self.record.receipts.iter().map(Receipt::size).sum();
-        self.base_size + receipts + failures + self.cancelled_ranges() as u64 * RANGE_BYTES
+        base + receipts + failures + self.cancelled_ranges() as u64 * RANGE_BYTES
     }
 
     pub(crate) fn cancelled_ranges(&self) -> usize {
@@ -224,7 +270,7 @@ impl Run {
         let is_cancelled = self.is_cancelled(step) || self.steps[step].active[&index].is_cancelled;
         let outcome = outcome.map_err(|cause| match cause {
             // A drain or a preemption can overtake the kill.
-            Cause::Killed | Cause::Preempted | Cause::Dropped if is_cancelled => Cause::Cancelled,
+            Cause::Killed | Cause::Preempted | Cause::Dropped | Cause::LaunchFailed if is_cancelled => Cause::Cancelled,
             Cause::Killed if self.is_stopping(step) => Cause::GangFailed,
             cause => cause,
         });

@@ -191,8 +191,8 @@ impl Jobs {
             if let Some(error) = self.upload_transfers.errors.remove(task_id) {
                 status.message = Some(format!("{}; {error}", status.message()));
             }
-            self.queue
-                .report_start_problem(task_id, StartProblem::Unclear, status.message());
+            let problem = not_started(status).map_or(StartProblem::Unknown, |_| StartProblem::Aborted);
+            self.queue.report_start_problem(task_id, problem, status.message());
         }
     }
 

@@ -33,6 +33,6 @@ pub struct RetryOptions {
     pub job: Option<Map<String, Value>>,
     /// The checksum of an archive that replaces the run's.
     pub upload: Option<String>,
-    /// New fields for the steps at which the retry starts.
+    /// New fields for the steps at which the retry starts, and the job's `priority`.
     pub fields: Map<String, Value>,
 }

@@ -25,14 +25,14 @@ use proffer_units::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::spec::UploadId;
+use crate::spec::{RETENTION, UploadId};
 
 /// The size limit of all archives of a top-level role. Each archive counts as at least [`UploadId::CHUNK_BYTES`], which
 /// limits their number too.
 const TEAM_BYTES_MAX: u64 = 2 << 30;
 
-/// The retention of an unused archive, which equals that of a finished run.
-const RETENTION: Duration = Duration::from_secs(7 * 86_400);
+/// A newer file is not evicted from a full disk: it is being sent, or its job is about to be submitted.
+const EVICTION_AGE: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Uploads {
@@ -135,10 +135,7 @@ impl Uploads {
             );
             return Err(Rejection::new("upload", "does not fit", accepted).into());
         }
-        let mut options = File::options();
-        let options = options.write(true).create(true).truncate(offset == 0).mode(0o600);
-        let file = options.open(&part).map_err(failed)?;
-        file.write_all_at(chunk, offset).map_err(failed)?;
+        let file = self.write_part(&part, offset, chunk).map_err(failed)?;
         let stored = offset + chunk.len() as u64;
         if stored == length {
             if checksum_of(&part).map_err(failed)? != id.checksum {
@@ -152,6 +149,35 @@ impl Uploads {
             synced.map_err(failed)?;
         }
         Ok(stored)
+    }
+
+    /// Writes a chunk, and evicts unused files of any team while the disk is full. A part that cannot grow is deleted.
+    fn write_part(&self, part: &Path, offset: u64, chunk: &[u8]) -> io::Result<File> {
+        let mut options = File::options();
+        options
+            .write(true)
+            .create(offset == 0)
+            .truncate(offset == 0)
+            .mode(0o600);
+        loop {
+            let written = options
+                .open(part)
+                .and_then(|file| file.write_all_at(chunk, offset).map(|()| file));
+            let Err(error) = &written else { return written };
+            let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+            if !is_full || self.evict_oldest(part).is_none() {
+                let _ = fs::remove_file(part);
+                return written;
+            }
+        }
+    }
+
+    /// Deletes the least recently used file that nothing needs. Returns `None` if that is not possible.
+    fn evict_oldest(&self, own_part: &Path) -> Option<()> {
+        let is_new = |file: &StoredFile| file.used.elapsed().is_ok_and(|age| age < EVICTION_AGE);
+        let mut files = self.files("").ok()?;
+        files.retain(|file| !file.is_in_use && !is_new(file) && file.path != own_part);
+        fs::remove_file(&files.iter().min_by_key(|file| file.used)?.path).ok()
     }
 
     /// Deletes a team's least recently used files until an archive fits. Returns false if it cannot.

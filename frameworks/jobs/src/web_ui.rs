@@ -24,9 +24,14 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval if the queue has not changed. Publishing is still needed, because old failures expire.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Publications take at most one part in this many of the event loop's time, however many jobs there are.
+const PAUSE_FACTOR: u32 = 20;
+
 #[derive(Debug, Default)]
 pub(crate) struct WebUi {
     published: Option<Instant>,
+    /// The time that the last publication took.
+    cost: Duration,
     /// True if the queue has changed since the last publication.
     pub(crate) is_stale: bool,
 }
@@ -35,9 +40,15 @@ impl WebUi {
     /// Publishes all jobs, if that is due.
     pub(crate) fn publish(&mut self, now: Millis, queue: &Queue, publisher: &Publisher) {
         let interval = if self.is_stale { INTERVAL } else { IDLE_INTERVAL };
-        if self.published.is_none_or(|at| at.elapsed() >= interval) {
+        if self
+            .published
+            .is_none_or(|at| at.elapsed() >= interval.max(self.cost * PAUSE_FACTOR).min(IDLE_INTERVAL))
+        {
+            let started = Instant::now();
             publisher.publish_all(KIND, queue.overviews(now).map(|job| workload(&job)));
-            (self.published, self.is_stale) = (Some(Instant::now()), false);
+            self.cost = started.elapsed();
+            self.published = Some(Instant::now());
+            self.is_stale = false;
         }
     }
 }

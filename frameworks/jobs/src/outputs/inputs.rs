@@ -35,6 +35,8 @@ pub(crate) struct Source {
 pub(crate) enum DeliveryError {
     /// The task cannot start.
     Permanent(String),
+    /// The attempt is given up. A later one may find the inputs.
+    Unavailable(String),
     /// The agent repeats its request, and fails the task after a timeout.
     Transient(String),
 }
@@ -81,10 +83,16 @@ impl Inputs {
             };
             match problem {
                 None => unavailable_since = None,
-                Some(InputProblem::Gone(reason)) => return Err(self.failure(source, "are gone", &reason)),
+                Some(InputProblem::Gone(reason)) => {
+                    return Err(DeliveryError::Permanent(self.failure(source, "are gone", &reason)));
+                }
                 Some(InputProblem::Unavailable(reason)) => {
                     if unavailable_since.get_or_insert_with(Instant::now).elapsed() >= UNAVAILABLE_MAX {
-                        return Err(self.failure(source, "are unavailable", &reason));
+                        return Err(DeliveryError::Unavailable(self.failure(
+                            source,
+                            "are unavailable",
+                            &reason,
+                        )));
                     }
                     sleep(RETRY_DELAY).await;
                     // The agent may return at another address.
@@ -109,7 +117,8 @@ impl Inputs {
             executor_id: Some(source.task_id.clone()),
         };
         let scoped = match access.pass(request).await {
-            Err(CallError::Rejected(reason)) => return Ok(Err(InputProblem::Gone(reason))),
+            // The agent may return under a new id.
+            Err(CallError::Rejected(reason)) => return Ok(Err(InputProblem::Unavailable(reason))),
             scoped => scoped?,
         };
         let Some(agent) = self.agents.get(&source.agent_id) else {
@@ -150,16 +159,16 @@ impl Inputs {
         }
     }
 
-    fn failure(&self, source: &Source, state: &str, reason: &str) -> DeliveryError {
+    fn failure(&self, source: &Source, state: &str, reason: &str) -> String {
         let (step, index, agent) = (&source.step, source.index, self.agents.get(&source.agent_id));
         let place = agent.map_or_else(
             || format!("the agent {}", source.agent_id),
             |agent| agent.hostname.clone(),
         );
-        DeliveryError::Permanent(format!(
+        format!(
             "the outputs of {step}.{index} on {place} {state}: {reason}. `proffer job retry {}` repeats the tasks whose \
              outputs are lost; add `--step {step} --index {index}` to repeat this one in any case",
             self.run_id
-        ))
+        )
     }
 }

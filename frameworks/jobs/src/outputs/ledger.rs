@@ -2,19 +2,18 @@
 //! run are one *group*. The account is rebuilt from the agents, and never stored. There is no I/O here, and time is an
 //! argument.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_proto::internal::results::{Group, ResultsRequest, ResultsResponse};
 use proffer_proto::roles::is_within;
-use proffer_units::format_bytes;
 use tokio::time::Instant;
 
 use crate::Millis;
+use crate::spec::RETENTION;
 
 /// The retention of results after their run, and after a scheduler has last renewed them.
-pub(crate) const LEASE: Duration = Duration::from_secs(7 * 86_400);
+pub(crate) const LEASE: Duration = RETENTION;
 
 /// A lease is changed if it is wrong by more than this.
 const TOLERANCE: Duration = Duration::from_secs(3600);
@@ -26,7 +25,9 @@ const LISTING_TTL: Duration = Duration::from_secs(900);
 /// Other agents are asked this often, because they may have the logs of failed tasks by now.
 const EMPTY_LISTING_TTL: Duration = Duration::from_secs(6 * 3600);
 
-const LARGEST_MAX: usize = 3;
+/// The bounds on one call to an agent. Later calls do the rest.
+const LISTED_TASKS_MAX: usize = 20_000;
+const CHANGES_MAX: usize = 4000;
 
 /// The name of a run's group. Agents store it, so its form is fixed.
 pub(crate) fn group(run_id: &str, submitted_ms: Millis) -> String {
@@ -40,10 +41,6 @@ pub(crate) fn parse_group(group: &str) -> Option<(&str, u64, Millis)> {
     Some((name, number.parse().ok()?, submitted_ms.parse().ok()?))
 }
 
-fn run_id(group: &str) -> &str {
-    group.split('@').next().unwrap_or(group)
-}
-
 /// The lease for a run that is in the history. It never ends by the scheduler's clock, which may be wrong: results are
 /// released when their run leaves the history.
 pub(crate) fn lease(now: Millis, finished_ms: Option<Millis>) -> Duration {
@@ -51,12 +48,36 @@ pub(crate) fn lease(now: Millis, finished_ms: Option<Millis>) -> Duration {
     LEASE.saturating_sub(Duration::from_millis(age)).max(2 * TOLERANCE)
 }
 
+/// The state in which agents should keep a group.
+#[derive(Debug, Default)]
+pub(crate) struct Expectation {
+    pub(crate) lease: Duration,
+    /// The number of tasks whose outputs agents may have.
+    pub(crate) tasks: usize,
+    pub(crate) revision: Revision,
+}
+
+/// The facts about a run whose change can make outputs obsolete.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Revision {
+    pub(crate) key: u64,
+    pub(crate) discarded: usize,
+    pub(crate) is_finished: bool,
+    pub(crate) is_cleaned: bool,
+}
+
 #[derive(Debug, Default)]
 struct AgentResults {
     groups: BTreeMap<String, Group>,
-    /// The roles whose tasks with outputs it refuses.
-    full_roles: BTreeSet<String>,
     listed_at: Option<Instant>,
+    /// The groups that have changed since the latest request was made.
+    changed: BTreeSet<String>,
+    /// The revision of each group at which its tasks were compared with its run.
+    compared: BTreeMap<String, Revision>,
+    /// The same for the groups that the latest request lists.
+    comparing: BTreeMap<String, Revision>,
+    /// The ids of the tasks whose outputs it must delete.
+    obsolete: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -66,71 +87,125 @@ pub(crate) struct Ledger {
     bytes_by_role: BTreeMap<String, u64>,
 }
 
+impl AgentResults {
+    fn begin_request(&mut self, now: Instant, expect: impl Fn(&str) -> Expectation) -> Option<ResultsRequest> {
+        let age = self.listed_at.map(|at| now.duration_since(at));
+        let mut request = ResultsRequest {
+            discard: self.obsolete.iter().take(CHANGES_MAX).cloned().collect(),
+            ..ResultsRequest::default()
+        };
+        let mut listed_tasks = 0;
+        self.comparing.clear();
+        for (name, group) in &self.groups {
+            let expected = expect(name);
+            let left = Duration::from_secs(group.seconds).saturating_sub(age.unwrap_or_default());
+            let is_wrong = match expected.lease {
+                Duration::ZERO => group.bytes > 0 || group.seconds > 0,
+                wanted => wanted.abs_diff(left) > TOLERANCE,
+            };
+            if is_wrong && request.leases.len() < CHANGES_MAX {
+                request.leases.insert(name.clone(), expected.lease.as_secs());
+            }
+
+            let has_room = listed_tasks < LISTED_TASKS_MAX && request.list.len() < CHANGES_MAX;
+            if expected.tasks > 0 && has_room && self.compared.get(name) != Some(&expected.revision) {
+                listed_tasks += expected.tasks;
+                request.list.insert(name.clone());
+                self.comparing.insert(name.clone(), expected.revision);
+            }
+        }
+
+        let ttl = if self.groups.is_empty() {
+            EMPTY_LISTING_TTL
+        } else {
+            LISTING_TTL
+        };
+        let is_stale = !std::mem::take(&mut self.changed).is_empty() || age.is_none_or(|age| age >= ttl);
+        (is_stale || request != ResultsRequest::default()).then_some(request)
+    }
+
+    fn set_groups(&mut self, mut groups: BTreeMap<String, Group>) {
+        // The response may lack the tasks that have succeeded meanwhile.
+        for (name, counted) in self.changed.iter().filter_map(|name| self.groups.get_key_value(name)) {
+            let group = groups.entry(name.clone()).or_insert_with(|| counted.clone());
+            group.bytes = group.bytes.max(counted.bytes);
+        }
+        // An unexpected size may come from an attempt that succeeded while its agent was unreachable.
+        let size = |groups: &BTreeMap<String, Group>, name: &String| groups.get(name).map(|group| group.bytes);
+        self.compared
+            .retain(|name, _| size(&groups, name) == size(&self.groups, name));
+        self.comparing.retain(|name, _| groups.contains_key(name));
+        self.compared.append(&mut self.comparing);
+        self.groups = groups;
+    }
+}
+
 impl Ledger {
-    /// Counts the results of a task that has just succeeded.
+    /// Counts the results of a task that has just finished.
     pub(crate) fn add(&mut self, agent_id: &str, group: String, role: &str, bytes: u64) {
-        let groups = &mut self.agents.entry(agent_id.to_owned()).or_default().groups;
-        let group = groups.entry(group).or_default();
-        (group.bytes, group.seconds) = (group.bytes + bytes, LEASE.as_secs());
+        let agent = self.agents.entry(agent_id.to_owned()).or_default();
+        agent.changed.insert(group.clone());
+        let group = agent.groups.entry(group).or_default();
+        group.bytes += bytes;
+        group.seconds = LEASE.as_secs();
         role.clone_into(&mut group.role);
         *self.bytes_by_role.entry(role.to_owned()).or_default() += bytes;
     }
 
-    /// Records that an agent has refused a task for lack of room.
-    pub(crate) fn mark_full(&mut self, agent_id: &str, role: &str) {
-        let agent = self.agents.entry(agent_id.to_owned()).or_default();
-        agent.full_roles.insert(role.to_owned());
+    /// Begins a round of calls. Returns the request that is due, if any, for each agent in the account.
+    pub(crate) fn begin_round(
+        &mut self,
+        now: Instant,
+        expect: impl Fn(&str) -> Expectation,
+    ) -> BTreeMap<String, Option<ResultsRequest>> {
+        let agents = self.agents.iter_mut();
+        agents
+            .map(|(id, agent)| (id.clone(), agent.begin_request(now, &expect)))
+            .collect()
     }
 
-    /// Replaces the accounts of the agents that have responded, and forgets the agents that are not `known`.
-    pub(crate) fn update(&mut self, now: Instant, known: &BTreeSet<String>, responses: Vec<(String, ResultsResponse)>) {
+    /// Replaces the accounts of the agents that have responded, and forgets the agents that are not `known`. `reconcile`
+    /// gets an agent, a group and its tasks there, and returns the obsolete ones.
+    ///
+    /// Returns true if the next round is urgent, because it deletes outputs or finds those of a new agent.
+    pub(crate) fn finish_round(
+        &mut self,
+        now: Instant,
+        known: &BTreeSet<String>,
+        responses: Vec<(String, ResultsResponse)>,
+        mut reconcile: impl FnMut(&str, &str, Vec<String>) -> Vec<String>,
+    ) -> bool {
         self.agents.retain(|agent_id, _| known.contains(agent_id));
+        let mut is_urgent = false;
         for (agent_id, response) in responses {
-            let agent = AgentResults {
-                groups: response.groups,
-                full_roles: response.full_roles,
-                listed_at: Some(now),
-            };
-            self.agents.insert(agent_id, agent);
+            let agent = self.agents.entry(agent_id.clone()).or_default();
+            agent.obsolete = agent.obsolete.iter().skip(CHANGES_MAX).cloned().collect();
+            for (group, tasks) in response.tasks {
+                agent.obsolete.extend(reconcile(&agent_id, &group, tasks));
+            }
+            let is_new = agent.listed_at.replace(now).is_none();
+            is_urgent |= is_new || !agent.obsolete.is_empty() || agent.comparing.len() >= CHANGES_MAX;
+            agent.set_groups(response.groups);
         }
+
         self.bytes_by_role.clear();
         for group in self.agents.values().flat_map(|agent| agent.groups.values()) {
             *self.bytes_by_role.entry(group.role.clone()).or_default() += group.bytes;
         }
+        is_urgent
     }
 
-    /// For each agent in the account, the request that is due, if any. `lease` returns zero for an unknown group.
-    pub(crate) fn requests(
-        &self,
-        now: Instant,
-        lease: impl Fn(&str) -> Duration,
-    ) -> BTreeMap<String, Option<ResultsRequest>> {
-        let request = |agent: &AgentResults| {
-            let age = agent.listed_at.map(|at| now.duration_since(at));
-            let change = |(name, group): (&String, &Group)| {
-                let left = Duration::from_secs(group.seconds).saturating_sub(age.unwrap_or_default());
-                let is_wrong = match lease(name) {
-                    Duration::ZERO => group.bytes > 0 || group.seconds > 0,
-                    wanted => wanted.abs_diff(left) > TOLERANCE,
-                };
-                is_wrong.then(|| (name.clone(), lease(name).as_secs()))
-            };
-            let request = ResultsRequest {
-                leases: agent.groups.iter().filter_map(change).collect(),
-                roles: agent.full_roles.clone(),
-                ..ResultsRequest::default()
-            };
-            let ttl = if agent.groups.is_empty() {
-                EMPTY_LISTING_TTL
-            } else {
-                LISTING_TTL
-            };
-            (request != ResultsRequest::default() || age.is_none_or(|age| age >= ttl)).then_some(request)
-        };
+    /// Returns true unless it is known which tasks of a group an agent has.
+    pub(crate) fn may_find(&self, agent_id: &str, group: &str) -> bool {
+        self.agents.get(agent_id).is_none_or(|agent| {
+            agent.listed_at.is_none() || agent.groups.contains_key(group) && !agent.compared.contains_key(group)
+        })
+    }
+
+    pub(crate) fn holds(&self, agent_id: &str, group: &str) -> bool {
         self.agents
-            .iter()
-            .map(|(id, agent)| (id.clone(), request(agent)))
-            .collect()
+            .get(agent_id)
+            .is_some_and(|agent| agent.groups.contains_key(group))
     }
 
     /// The ids of the agents that keep results of a group.
@@ -142,45 +217,24 @@ impl Ledger {
         holders.map(|(id, _)| id)
     }
 
+    pub(crate) fn bytes_by_role(&self) -> &BTreeMap<String, u64> {
+        &self.bytes_by_role
+    }
+
     /// The size of the results of a role and of the roles below it.
     pub(crate) fn bytes(&self, role: &str) -> u64 {
         let within = self.bytes_by_role.iter().filter(|(other, _)| is_within(other, role));
         within.map(|(_, bytes)| bytes).sum()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.bytes_by_role.is_empty()
-    }
-
-    /// The roles that some agent refuses, each with the ids of those agents.
-    pub(crate) fn full_agents(&self) -> BTreeMap<&str, BTreeSet<&str>> {
-        let mut roles: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for (agent_id, agent) in &self.agents {
-            for role in &agent.full_roles {
-                roles.entry(role).or_default().insert(agent_id);
-            }
-        }
-        roles
-    }
-
-    /// Advice on making room, with the role's largest runs.
-    pub(crate) fn remedy(&self, role: &str) -> String {
-        let mut runs: BTreeMap<&str, u64> = BTreeMap::new();
+    /// The size of each group of a role.
+    pub(crate) fn sizes(&self, role: &str) -> BTreeMap<&str, u64> {
+        let mut sizes: BTreeMap<&str, u64> = BTreeMap::new();
         let groups = self.agents.values().flat_map(|agent| &agent.groups);
         for (name, group) in groups.filter(|(_, group)| group.role == role && group.bytes > 0) {
-            *runs.entry(run_id(name)).or_default() += group.bytes;
+            *sizes.entry(name).or_default() += group.bytes;
         }
-        let mut runs: Vec<_> = runs.into_iter().collect();
-        runs.sort_by_key(|(_, bytes)| Reverse(*bytes));
-        let largest = runs.iter().take(LARGEST_MAX);
-        let largest: Vec<_> = largest
-            .map(|(id, bytes)| format!("{id} has {}", format_bytes(*bytes)))
-            .collect();
-        let remedy = "`proffer job clean ID` deletes the results of a finished run";
-        match largest.is_empty() {
-            true => remedy.to_owned(),
-            false => format!("{remedy} ({})", largest.join(", ")),
-        }
+        sizes
     }
 }
 
@@ -202,13 +256,22 @@ mod tests {
             ..ResultsResponse::default()
         };
         let mut ledger = Ledger::default();
-        ledger.update(now, &["one".to_owned()].into(), vec![("one".to_owned(), response)]);
+        ledger.finish_round(
+            now,
+            &["one".to_owned()].into(),
+            vec![("one".to_owned(), response)],
+            |_, _, _| Vec::new(),
+        );
         ledger
     }
 
     /// The leases that are sent, or `None` if the agent is not called.
-    fn sent(ledger: &Ledger, now: Instant, wanted: Duration) -> Option<Vec<u64>> {
-        let request = ledger.requests(now, |_| wanted).remove("one").unwrap();
+    fn sent(ledger: &mut Ledger, now: Instant, lease: Duration) -> Option<Vec<u64>> {
+        let expect = |_: &str| Expectation {
+            lease,
+            ..Expectation::default()
+        };
+        let request = ledger.begin_round(now, expect).remove("one").unwrap();
         request.map(|request| request.leases.into_values().collect())
     }
 
@@ -223,15 +286,15 @@ mod tests {
     #[test]
     fn an_agent_is_called_when_a_lease_is_wrong_or_its_listing_is_old() {
         let now = Instant::now();
-        let ledger = listed(now, 10, LEASE);
-        assert_eq!(sent(&ledger, now, LEASE), None);
-        assert_eq!(sent(&ledger, now + LISTING_TTL, LEASE), Some(vec![]));
-        assert_eq!(sent(&ledger, now + DAY, LEASE), Some(vec![LEASE.as_secs()]));
-        assert_eq!(sent(&ledger, now + DAY, 6 * DAY), Some(vec![]));
-        assert_eq!(sent(&ledger, now, Duration::ZERO), Some(vec![0]));
-        let released = listed(now, 0, Duration::ZERO);
-        assert_eq!(sent(&released, now, Duration::ZERO), None);
-        assert_eq!(sent(&released, now, LEASE), Some(vec![LEASE.as_secs()]));
+        let mut ledger = listed(now, 10, LEASE);
+        assert_eq!(sent(&mut ledger, now, LEASE), None);
+        assert_eq!(sent(&mut ledger, now + LISTING_TTL, LEASE), Some(vec![]));
+        assert_eq!(sent(&mut ledger, now + DAY, LEASE), Some(vec![LEASE.as_secs()]));
+        assert_eq!(sent(&mut ledger, now + DAY, 6 * DAY), Some(vec![]));
+        assert_eq!(sent(&mut ledger, now, Duration::ZERO), Some(vec![0]));
+        let mut released = listed(now, 0, Duration::ZERO);
+        assert_eq!(sent(&mut released, now, Duration::ZERO), None);
+        assert_eq!(sent(&mut released, now, LEASE), Some(vec![LEASE.as_secs()]));
     }
 
     #[test]
@@ -243,12 +306,13 @@ mod tests {
             ["a", "a/sub", "a/s", "ab"].map(|role| ledger.bytes(role)),
             [3072, 3072, 0, 1]
         );
-        let remedy = ledger.remedy("a/sub");
-        assert!(
-            remedy.contains("(big.3 has 2") && remedy.contains(", run.1 has 1") && !remedy.contains("secret"),
-            "{remedy}"
+        assert_eq!(
+            ledger.sizes("a/sub"),
+            BTreeMap::from([("big.3@9", 2048), ("run.1@5", 1024)])
         );
-        ledger.update(Instant::now(), &["one".to_owned()].into(), Vec::new());
+        ledger.finish_round(Instant::now(), &["one".to_owned()].into(), Vec::new(), |_, _, _| {
+            Vec::new()
+        });
         assert_eq!(ledger.bytes("a"), 1024);
     }
 }

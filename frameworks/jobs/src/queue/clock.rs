@@ -27,8 +27,10 @@ impl ClockWatch {
         is_set_back
     }
 
-    pub(super) fn is_steady(&self, now: Millis) -> bool {
+    /// Returns true if `period_ms` have passed since `time`. After a step, the clock must first run for that period or
+    /// for an hour.
+    pub(super) fn has_elapsed(&self, now: Millis, time: Millis, period_ms: Millis) -> bool {
         let is_observed = self.last_ms.is_some_and(|last| (now - last).abs() <= FORWARD_STEP_MS);
-        is_observed && now - self.steady_since_ms >= STEADY_MS
+        is_observed && now - time > period_ms && now - self.steady_since_ms >= STEADY_MS.min(period_ms)
     }
 }

@@ -21,6 +21,9 @@ use crate::status::{
     TaskGroup, TaskState,
 };
 
+/// The number of finished runs in a list. The masters forward at most 15 MiB.
+const LISTED_MAX: usize = 20_000;
+
 impl Queue {
     /// The schedules and then the runs of the visible roles, without their steps.
     pub(crate) fn list(&self, is_visible: impl Fn(&str) -> bool) -> Vec<JobStatus> {
@@ -30,7 +33,12 @@ impl Queue {
             .filter(|schedule| is_visible(schedule.spec.role()));
         let schedules = schedules.map(schedule_summary);
         let runs = self.runs.values().filter(|run| is_visible(run.spec.role()));
-        schedules.chain(runs.map(summary)).collect()
+        let mut finished = 0;
+        let newest_first = Vec::from_iter(runs.rev().filter(|run| {
+            finished += usize::from(run.is_finished());
+            !run.is_finished() || finished <= LISTED_MAX
+        }));
+        schedules.chain(newest_first.into_iter().rev().map(summary)).collect()
     }
 
     pub(crate) fn describe(&self, now: Millis, target: &Target, can_read: bool) -> JobStatus {
@@ -55,6 +63,13 @@ impl Queue {
                 step.reason = blocker
                     .clone()
                     .or_else(|| is_delayed.then(|| "the retry delay has not passed".to_owned()));
+            }
+            if let Some((index, problem)) = &progress.start_problem
+                && !step.state.is_final()
+                && progress.is_unfinished(*index)
+            {
+                let problem = if can_read { problem.as_str() } else { HIDDEN };
+                step.reason = Some(format!("task {index} has not started: {problem}"));
             }
         }
         status

@@ -1,10 +1,12 @@
 //! The limits on stored runs of jobs. They apply to each *team*: a top-level role with the roles below it.
+//!
+//! A run with results stays until they expire. At a limit, runs without results are deleted, and then new work is refused.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use proffer_proto::Rejection;
-use proffer_proto::internal::shares::{STATE_ENTRY_BYTES, Tenant, Usage};
+use proffer_proto::internal::shares::{STATE_ENTRY_BYTES, Tenant, Usage, share};
 use proffer_proto::roles::team;
 use proffer_sdk::internal::RequestError;
 use proffer_units::format_bytes;
@@ -12,6 +14,8 @@ use proffer_units::format_bytes;
 use super::{Key, Queue, RunKey};
 use crate::Millis;
 use crate::job_id::JobId;
+use crate::run::Run;
+use crate::spec::RETENTION;
 
 /// The name of these limits in `proffer status`.
 pub(crate) const STORED_JOBS: &str = "the stored batch jobs";
@@ -24,16 +28,19 @@ const UNFINISHED_MAX: usize = 1000;
 const UNFINISHED_BYTES_MAX: u64 = 16 << 20;
 const ROLES_MAX: usize = 100;
 
-/// The limits on the finished runs of a team.
+/// The limits on the finished runs of a team that have no results.
 const FINISHED_MAX: usize = 1000;
 const FINISHED_BYTES_MAX: u64 = 8 << 20;
 const FINISHED_PER_JOB_MAX: usize = 20;
-const RETENTION_MS: Millis = 7 * 86_400_000;
+const RETENTION_MS: Millis = RETENTION.as_millis() as Millis;
 
-/// The time for which a finished run is exempt from `FINISHED_PER_JOB_MAX`, so that a waiting client sees its result.
+/// The time for which a finished run is exempt from these limits, so that a waiting client sees its result.
 const RESULT_GRACE_MS: Millis = 60_000;
 
 const PRUNE_INTERVAL_MS: Millis = 60_000;
+
+/// The interval while runs finish or results expire.
+pub(super) const PRUNE_INTERVAL_MIN_MS: Millis = 2000;
 
 impl Queue {
     /// Checks that a team's share of the masters' state has room for a run or a schedule of `size` bytes, in place of one
@@ -45,8 +52,28 @@ impl Queue {
         replaced: Option<u64>,
         is_administrator: bool,
     ) -> Result<(), RequestError> {
-        let runs = self.runs.values().map(|run| (run.spec.role(), run.size()));
-        // A schedule includes the room for one run, which is never refused.
+        let usage = self.usage(self.runs.values());
+        let tenant = if is_administrator {
+            Tenant::System
+        } else {
+            Tenant::of_role(role)
+        };
+        let growth = replaced.map_or(size + RUN_OVERHEAD_BYTES, |replaced| size.saturating_sub(replaced));
+        usage.check(self.capacity.bytes(), &tenant, growth).map_err(|exceeded| {
+            let [used, share, growth] = [exceeded.used, exceeded.share, growth].map(format_bytes);
+            let problem = format!("needs {growth} of the masters' state, and {tenant} uses {used} for batch jobs");
+            let accepted = format!(
+                "up to its share of {share}; `proffer job rm` frees some, `keep_results` lets new runs expire sooner, or \
+                 an administrator can raise --state-bytes-max"
+            );
+            self.refuse(tenant.name(), Rejection::new("role", problem, accepted))
+        })
+    }
+
+    /// The bytes of the masters' state that each team uses for its schedules and for these runs.
+    fn usage<'a>(&'a self, runs: impl Iterator<Item = &'a Run>) -> Usage {
+        let runs = runs.map(|run| (run.spec.role(), run.size()));
+        // A schedule includes the room for one run.
         let schedules = self
             .schedules
             .values()
@@ -59,20 +86,7 @@ impl Queue {
         for (team, bytes) in by_team {
             usage.add(&Tenant::of_role(team), bytes);
         }
-        let tenant = if is_administrator {
-            Tenant::System
-        } else {
-            Tenant::of_role(role)
-        };
-        let growth = replaced.map_or(size + RUN_OVERHEAD_BYTES, |replaced| size.saturating_sub(replaced));
-        usage.check(self.capacity.bytes(), &tenant, growth).map_err(|exceeded| {
-            let [used, share, growth] = [exceeded.used, exceeded.share, growth].map(format_bytes);
-            let problem = format!("needs {growth} of the masters' state, and {tenant} uses {used} for batch jobs");
-            let accepted = format!(
-                "up to its share of {share}; `proffer job rm` frees some, or an administrator can raise --state-bytes-max"
-            );
-            self.refuse(tenant.name(), Rejection::new("role", problem, accepted))
-        })
+        usage
     }
 
     /// Checks that a team has room for another run or schedule of `size` bytes. The schedule of the job `replaced` is
@@ -106,40 +120,84 @@ impl Queue {
         rejection.into()
     }
 
-    /// Deletes the oldest finished runs that exceed a limit.
+    /// Deletes the results and runs that have expired, and the oldest runs without results that exceed a limit.
     pub(super) fn prune(&mut self, now: Millis) {
         self.prune_at = now + PRUNE_INTERVAL_MS;
         self.expire_receipts(now);
-        let finished = self
-            .runs
-            .iter()
-            .filter_map(|(key, run)| Some((run.record.finished?.1, *key, run)));
-        let mut finished: Vec<_> = finished.collect();
-        // A time in the future is from a wrong clock, and must not displace later runs.
-        let is_past = |time: Millis| time <= now + RESULT_GRACE_MS;
-        finished.sort_by_key(|(time, key, _)| Reverse((is_past(*time).then_some(*time), *key)));
-        let is_clock_steady = self.is_clock_steady(now);
-        let (mut teams, mut jobs) = (BTreeMap::<&str, (usize, u64)>::new(), BTreeMap::<JobId, usize>::new());
+        self.expire_results(now);
+
         let mut expired = Vec::new();
-        for (time, key, run) in finished {
-            let of_job = jobs.entry(run.spec.job_id()).or_default();
-            *of_job += 1;
-            let is_surplus = *of_job > FINISHED_PER_JOB_MAX && (now - time).abs() > RESULT_GRACE_MS;
+        let mut without_results = Vec::new();
+        for (job, runs) in &self.by_job {
+            let newest_first = runs.values().rev();
+            let finished = newest_first.filter_map(|key| Some((self.runs[key].record.finished?.1, *key)));
             // The latest result of a schedule is its health, however seldom it runs.
-            if *of_job == 1 && self.schedules.contains_key(&run.spec.job_id()) {
-                continue;
+            for (time, key) in finished.skip(usize::from(self.schedules.contains_key(job))) {
+                if self.clock.has_elapsed(now, time, RETENTION_MS) {
+                    expired.push(key);
+                } else if !self.runs[&key].has_results() {
+                    without_results.push((time, key));
+                }
             }
-            if is_surplus || is_clock_steady && now - time > RETENTION_MS {
-                expired.push(key);
-                continue;
-            }
-            let (count, bytes) = teams.entry(team(run.spec.role())).or_default();
-            (*count, *bytes) = (*count + 1, *bytes + run.size());
-            expired.extend((*count > FINISHED_MAX || *bytes > FINISHED_BYTES_MAX).then_some(key));
         }
+        expired.extend(self.surplus_runs(now, without_results));
         for key in expired {
             self.forget_run(now, key);
         }
+    }
+
+    /// Releases the results whose `keep_results` has passed.
+    fn expire_results(&mut self, now: Millis) {
+        let mut expired = Vec::new();
+        for (key, run) in self.runs.iter().filter(|(_, run)| !run.record.is_cleaned) {
+            let Some((seconds, (_, time))) = run.spec.keep_results.zip(run.record.finished) else {
+                continue;
+            };
+            let period_ms = (seconds * 1000.0) as Millis;
+            if self.clock.has_elapsed(now, time, period_ms) {
+                expired.push(*key);
+            } else {
+                self.prune_at = self.prune_at.min((time + period_ms).max(now) + PRUNE_INTERVAL_MIN_MS);
+            }
+        }
+        for key in expired {
+            self.release_results(key);
+        }
+    }
+
+    /// Selects the runs without results that exceed a limit. Each is given with the time at which it finished.
+    fn surplus_runs(&self, now: Millis, mut runs: Vec<(Millis, RunKey)>) -> Vec<RunKey> {
+        // A time in the future is from a wrong clock, and must not displace later runs.
+        let is_past = |time: Millis| time <= now + RESULT_GRACE_MS;
+        runs.sort_by_key(|(time, key)| Reverse((is_past(*time).then_some(*time), *key)));
+
+        // These runs get half of what the others leave of a team's share, so that they give way to new work.
+        let all = self.usage(self.runs.values());
+        let required = self.usage(self.runs.values().filter(|run| !run.is_finished() || run.has_results()));
+        let bytes_max = |tenant: &Tenant| {
+            let share = share(self.capacity.bytes(), tenant, all.total() - all.of(tenant));
+            FINISHED_BYTES_MAX.min(share.saturating_sub(required.of(tenant)) / 2)
+        };
+
+        let mut teams: BTreeMap<Tenant, (usize, u64)> = BTreeMap::new();
+        let mut jobs: BTreeMap<JobId, usize> = BTreeMap::new();
+        let mut surplus = Vec::new();
+        for (time, key) in runs {
+            let run = &self.runs[&key];
+            let tenant = Tenant::of_role(run.spec.role());
+            let of_job = jobs.entry(run.spec.job_id()).or_default();
+            let (count, bytes) = teams.entry(tenant.clone()).or_default();
+            let size = run.size() + RUN_OVERHEAD_BYTES;
+            let fits = *of_job < FINISHED_PER_JOB_MAX && *count < FINISHED_MAX && *bytes + size <= bytes_max(&tenant);
+            if fits || (now - time).abs() <= RESULT_GRACE_MS {
+                *of_job += 1;
+                *count += 1;
+                *bytes += size;
+            } else {
+                surplus.push(key);
+            }
+        }
+        surplus
     }
 
     /// Deletes a run, and keeps its number.
@@ -155,7 +213,9 @@ impl Queue {
         let job = run.spec.job_id();
         if let Some(runs) = self.by_job.get_mut(&job) {
             // After a retry, the number belongs to another key.
-            runs.retain(|_, other| *other != key);
+            if runs.get(&run.record.number) == Some(&key) {
+                runs.remove(&run.record.number);
+            }
             if runs.is_empty() {
                 self.by_job.remove(&job);
             }

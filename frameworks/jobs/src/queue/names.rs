@@ -156,9 +156,9 @@ impl Queue {
     }
 
     /// Finds a run by its id without a team, and its time of submission.
-    pub(crate) fn find_submitted(&self, name: &str, number: u64, submitted_ms: Millis) -> Option<&Run> {
-        let mut runs = self.runs_with_id(name, number).map(|key| &self.runs[&key]);
-        runs.find(|run| run.record.submitted_ms == submitted_ms)
+    pub(crate) fn find_submitted(&self, name: &str, number: u64, submitted_ms: Millis) -> Option<RunKey> {
+        self.runs_with_id(name, number)
+            .find(|key| self.runs[key].record.submitted_ms == submitted_ms)
     }
 
     /// The schedule whose stored key has only this name.

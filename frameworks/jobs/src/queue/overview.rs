@@ -12,6 +12,8 @@ use crate::status::{JobStatus, RunState};
 /// The time for which a finished run of a job without a schedule counts as recent.
 const RECENT_MS: Millis = 3_600_000;
 
+const HISTORY_MAX: usize = 1000;
+
 #[derive(Debug)]
 pub(crate) struct Overview<'a> {
     pub(crate) id: &'a JobId,
@@ -56,9 +58,13 @@ impl Queue {
         jobs.filter_map(move |job| self.overview(now, job))
     }
 
-    /// The runs of a job, newest first and without their steps.
+    /// The latest runs of a job, newest first and without their steps.
     pub(crate) fn history(&self, job: &JobId) -> Vec<JobStatus> {
-        self.runs_of(job).rev().map(|key| summary(self.run(key))).collect()
+        self.runs_of(job)
+            .rev()
+            .take(HISTORY_MAX)
+            .map(|key| summary(self.run(key)))
+            .collect()
     }
 
     fn overview<'a>(&'a self, now: Millis, job: &'a JobId) -> Option<Overview<'a>> {

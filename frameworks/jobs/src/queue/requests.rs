@@ -12,11 +12,12 @@ use super::{Key, Queue, RunKey, Target};
 use crate::Millis;
 use crate::indices::{Indices, chunks_of};
 use crate::job_id::JobId;
-use crate::retry::retry;
+use crate::retry::{change_waiting, retry};
 use crate::run::{RANGE_BYTES, Run, RunRecord, size_of_spec};
 use crate::schedule::{Schedule, ScheduleRecord};
 use crate::selection::{RANGES_MAX, RetryOptions, Selection};
 use crate::spec::JobSpec;
+use crate::status::RunState;
 
 /// The undo record of a submission, for a rollback if the commit fails.
 #[derive(Debug)]
@@ -217,7 +218,7 @@ impl Queue {
         Ok(cancelled)
     }
 
-    /// Returns a finished run as it would be after a retry. `lost` has the ids of the attempts whose outputs are gone.
+    /// Returns a run as it would be after a retry. `lost` has the ids of the attempts whose outputs are gone.
     pub(crate) fn prepare_retry(
         &self,
         key: RunKey,
@@ -225,6 +226,12 @@ impl Queue {
         lost: &BTreeSet<String>,
     ) -> Result<Run, RequestError> {
         let job = self.runs[&key].spec.job_id();
+        let has_changes = options.job.is_some() || options.upload.is_some() || !options.fields.is_empty();
+        let is_waiting = self.runs[&key].state() == RunState::Waiting && !self.is_held(&self.runs[&key]);
+        if is_waiting && has_changes && options.tasks.indices.is_none() {
+            return change_waiting(&self.runs[&key], options);
+        }
+
         self.check_idle(&job)?;
         let mut run = retry(&self.runs[&key], options, lost)?;
         // The earlier submission keeps the verdict that it had before the retry.
@@ -252,6 +259,7 @@ impl Queue {
 
     /// Keeps one of the two keys of a retried run: the new one if it was stored, and otherwise the old one.
     pub(crate) fn finish_retry(&mut self, old: RunKey, new: RunKey, is_stored: bool) {
+        self.has_released_results = true;
         self.delete_run(if is_stored { old } else { new });
         if !is_stored && let Some(run) = self.runs.remove(&old) {
             self.insert(old, run);

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_proto::internal::restore::checksum;
 use proffer_sdk::internal::RequestError;
 
 use super::{Key, Queue, RunKey, Target};
 use crate::Millis;
 use crate::job_id::JobId;
-use crate::run::RunRecord;
+use crate::run::{Run, RunRecord};
 use crate::schedule::Schedule;
 use crate::spec::{JobSpec, Overlap};
 
@@ -35,6 +36,7 @@ impl Queue {
         let due = Vec::from_iter(due.map(|(job, schedule)| (job.clone(), schedule.size)));
         // By team, the smallest run that had no room. A full team then costs few checks in each tick.
         let mut refused_sizes: BTreeMap<String, u64> = BTreeMap::new();
+        let mut refused_growth: BTreeMap<String, u64> = BTreeMap::new();
         for (job, size) in due {
             for _ in 0..UNFINISHED_MAX {
                 let (schedule, unfinished) = (&self.schedules[&job], self.unfinished_of(&job).len());
@@ -44,21 +46,48 @@ impl Queue {
                 }
                 let room = self.check_capacity(schedule.spec.role(), size, &job);
                 refused_sizes.extend(room.is_err().then(|| (job.team.clone(), size)));
-                if room.is_err() || self.check_backlog(schedule, false).is_err() {
+                if room.is_err() {
                     break;
+                }
+                if self.grows_with_next_run(schedule) {
+                    if refused_growth.get(&job.team).is_some_and(|refused| size >= *refused) {
+                        break;
+                    }
+                    if self.check_share(schedule.spec.role(), size, None, false).is_err() {
+                        refused_growth.insert(job.team.clone(), size);
+                        break;
+                    }
                 }
                 self.handle_due_time(now, &job, unfinished > 0);
             }
         }
     }
 
-    /// Checks the team's share of the masters' state, if a new run of a schedule would be stored beside an unfinished one.
-    fn check_backlog(&self, schedule: &Schedule, is_administrator: bool) -> Result<(), RequestError> {
+    /// Returns true if a new run of a schedule would be stored beside one that must stay: an unfinished one, or one with
+    /// results. It then needs room in its team's share of the masters' state.
+    fn grows_with_next_run(&self, schedule: &Schedule) -> bool {
         let may_overlap = matches!(schedule.rules().overlap, Overlap::Queue | Overlap::Allow);
-        match may_overlap && !self.unfinished_of(&schedule.spec.job_id()).is_empty() {
-            true => self.check_share(schedule.spec.role(), schedule.size, None, is_administrator),
-            false => Ok(()),
-        }
+        let job = schedule.spec.job_id();
+        let latest = self.runs_of(&job).next_back();
+        may_overlap && !self.unfinished_of(&job).is_empty() || latest.is_some_and(|key| self.run(key).has_results())
+    }
+
+    /// The unfinished runs whose specification is not that of their schedule. A run that the `replaced` specification
+    /// has created, and that has launched nothing, comes with its update.
+    pub(crate) fn outdated_runs(&self, job: &JobId, replaced: &JobSpec) -> Vec<(RunKey, Option<Run>)> {
+        let schedule = &self.schedules[job];
+        let current = Run::new(schedule.spec.clone(), RunRecord::default(), |_| Vec::new());
+        let replaced = checksum(replaced);
+        let update = |run: &Run| {
+            let is_untouched = run.checksum == replaced && run.stored_chunk_count() == 0 && !self.is_held(run);
+            let mut updated = is_untouched.then(|| current.clone())?;
+            updated.record = run.record.clone();
+            updated.record.submitted_by.clone_from(&schedule.record.submitted_by);
+            Some(updated)
+        };
+        let mut keys = self.unfinished_of(job);
+        keys.retain(|key| self.run(*key).checksum != current.checksum);
+        keys.into_iter().map(|key| (key, update(self.run(key)))).collect()
     }
 
     /// Starts or skips the next due run of a schedule.
@@ -128,7 +157,9 @@ impl Queue {
             self.check_idle(job)?;
         }
         self.check_capacity(schedule.spec.role(), schedule.size, job)?;
-        self.check_backlog(schedule, starter.is_none())?;
+        if self.grows_with_next_run(schedule) {
+            self.check_share(schedule.spec.role(), schedule.size, None, starter.is_none())?;
+        }
         let submitted_by = starter.or(self.owner(job)).map(str::to_owned);
         Ok(self.create_scheduled_run(now, job, now - now.rem_euclid(1000), submitted_by))
     }

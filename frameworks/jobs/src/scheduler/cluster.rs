@@ -53,6 +53,12 @@ impl ClusterView {
         }
     }
 
+    /// Lists the agents again, however new the cached list is.
+    pub(super) async fn reload_agents(&mut self) {
+        self.agents_requested_at = None;
+        self.refresh_agents().await;
+    }
+
     pub(super) fn cached_agents(&self) -> &[Agent] {
         &self.agents
     }

@@ -14,7 +14,7 @@ use proffer_sdk::{Caller, Context};
 use tokio::task::JoinSet;
 
 use super::{Jobs, Request, now};
-use crate::cause::Cause;
+use crate::cause::{Cause, StartProblem};
 use crate::outputs::inputs::{DeliveryError, Inputs, Source};
 use crate::outputs::{KnownAgent, Sandbox, StepOutputs};
 use crate::run::Run;
@@ -30,6 +30,8 @@ pub(super) struct UploadTransfers {
     transfers: JoinSet<(TaskId, Result<(), DeliveryError>)>,
     /// By task id, while its transfer runs: true if the agent has asked again. It may have moved on to the inputs.
     is_requested: BTreeMap<String, Weak<AtomicBool>>,
+    /// The latest failure of a delivery, by the id of an active attempt.
+    pub(super) errors: BTreeMap<String, String>,
 }
 
 impl UploadTransfers {
@@ -38,6 +40,7 @@ impl UploadTransfers {
             uploads,
             transfers: JoinSet::new(),
             is_requested: BTreeMap::new(),
+            errors: BTreeMap::new(),
         }
     }
 }
@@ -106,6 +109,10 @@ impl Jobs {
             return None;
         }
         let (address, framework_id) = (self.cluster.address(&agent_id.value).await?, context.framework_id()?);
+        if has_inputs {
+            // An input may be on an agent with a new id.
+            self.results.request_round_soon();
+        }
         let masters = self.cluster.masters();
         let upload = upload_id.map(|id| {
             let destination = Destination::new(masters, &address, agent_id, framework_id, &task_id);
@@ -147,21 +154,35 @@ impl Jobs {
         self.upload_transfers
             .is_requested
             .retain(|_, flag| flag.strong_count() > 0);
+        self.upload_transfers
+            .errors
+            .retain(|task_id, _| self.queue.is_active(task_id));
         while let Some(joined) = self.upload_transfers.transfers.try_join_next() {
             let (task_id, result) = joined.expect("transfers are never aborted, and a panic in one is a bug");
-            match result {
-                Ok(()) => {}
-                Err(DeliveryError::Transient(error)) => tracing::warn!(
-                    %task_id,
-                    error,
-                    "failed to send a task's upload or inputs to its agent, which will request them again"
-                ),
-                Err(DeliveryError::Permanent(message)) => {
-                    self.queue
-                        .finish(now(), &task_id.value, Err(Cause::LaunchFailed), &message);
-                    context.kill(&task_id);
+            let (problem, message) = match result {
+                Ok(()) => {
+                    self.upload_transfers.errors.remove(&task_id.value);
+                    continue;
                 }
-            }
+                Err(DeliveryError::Transient(error)) => {
+                    tracing::warn!(
+                        %task_id,
+                        error,
+                        "failed to send a task's upload or inputs to its agent, which will request them again"
+                    );
+                    let message = format!("the scheduler failed to send its upload or inputs to its agent: {error}");
+                    self.queue
+                        .report_start_problem(&task_id.value, StartProblem::Unknown, &message);
+                    self.upload_transfers.errors.insert(task_id.value, message);
+                    continue;
+                }
+                Err(DeliveryError::Unavailable(message)) => (StartProblem::Aborted, message),
+                Err(DeliveryError::Permanent(message)) => (StartProblem::Permanent, message),
+            };
+            self.queue.report_start_problem(&task_id.value, problem, &message);
+            self.queue
+                .finish(now(), &task_id.value, Err(Cause::LaunchFailed), &message);
+            context.kill(&task_id);
         }
     }
 
@@ -200,6 +221,11 @@ impl Jobs {
         (id, name, index): (String, String, u32),
     ) -> Result<Sandbox, RequestError> {
         let run = self.readable_run(caller, &id)?;
+        if run.record.is_cleaned {
+            return Err(RequestError::conflict(
+                "they are gone: they have expired, or `job clean` has deleted them",
+            ));
+        }
         let mut steps = run
             .spec
             .steps

@@ -9,7 +9,6 @@ use serde_json::{Map, Value};
 
 use super::{Jobs, Request, Retry, now};
 use crate::metrics;
-use crate::outputs::Removal;
 use crate::spec::JobSpec;
 use crate::status::{JobStatus, StepTasks};
 
@@ -120,18 +119,5 @@ impl Jobs {
     pub(crate) fn retried_spec(&self, caller: &Caller, retry: &Retry) -> Result<Arc<JobSpec>, RequestError> {
         let key = self.find_to_change(caller, &retry.run_id)?.run_key()?;
         Ok(self.queue.prepare_retry(key, &retry.options, &retry.lost)?.spec)
-    }
-
-    /// Locates the results that `job clean` removes.
-    pub(crate) fn plan_cleaning(
-        &self,
-        context: &Context<Request>,
-        caller: &Caller,
-        id: &str,
-    ) -> Result<Removal, RequestError> {
-        let key = self.find_to_change(caller, id)?.run_key()?;
-        self.queue.check_finished(key)?;
-        tracing::info!(job = id, caller = caller.name(), "deleting the results of a run");
-        Ok(self.plan_removal(context, &[key]))
     }
 }

@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use proffer_sdk::Context;
 use proffer_sdk::internal::RequestError;
+use proffer_sdk::{Caller, Context};
 use tokio::sync::oneshot;
 
 use super::admission::acts_for;
 use super::owners::is_administrator;
 use super::{Change, Jobs, Request, now};
 use crate::outputs::{Cleaned, Removal};
-use crate::queue::{ReceiptHolder, SubmissionUndo, Target};
+use crate::queue::{ReceiptHolder, RunKey, SubmissionUndo, Target};
+use crate::run::Run;
 use crate::selection::{RetryOptions, Selection};
 use crate::spec::JobSpec;
-use crate::status::{Accepted, Cancelled, CancelledTasks, JobStatus, Removed};
+use crate::status::{Accepted, Cancelled, CancelledTasks, JobStatus, Removed, RunState};
 
 type Reply<T> = Result<Accepted<T>, RequestError>;
 
@@ -30,7 +31,7 @@ impl Jobs {
     pub(crate) async fn submit(
         &mut self,
         context: &mut Context<Request>,
-        change: Change,
+        mut change: Change,
         mut spec: JobSpec,
     ) -> Reply<JobStatus> {
         let caller = &change.caller;
@@ -38,6 +39,12 @@ impl Jobs {
         self.check_upload(&spec)?;
 
         let role = spec.role().to_owned();
+        if spec.output_task_count() > 0 {
+            let reason = self.explain_room(&role).await;
+            change
+                .warnings
+                .extend(reason.map(|reason| format!("steps with outputs wait: {reason}")));
+        }
         let mut status = self.queue.preview(now(), &Arc::new(spec.clone()), owner.as_deref());
         let submission = self.queue.submit(now(), spec, owner.as_deref())?;
         let holder = match &submission {
@@ -48,14 +55,44 @@ impl Jobs {
             SubmissionUndo::Schedule(job, _) => ReceiptHolder::Schedule(job.clone()),
         };
 
+        let outdated = match &submission {
+            SubmissionUndo::Schedule(job, Some(replaced)) => self.queue.outdated_runs(job, &replaced.spec),
+            _ => Vec::new(),
+        };
         let job = status.id.clone();
         let status = self.queue.qualify(caller, status);
         let accepted = self.accept(context, &change, holder, &role, status).await;
-        match accepted {
-            Ok(_) => tracing::info!(job, role, caller = caller.name(), "submitted a job"),
-            Err(_) => self.queue.undo(submission),
+        let mut accepted = accepted.inspect_err(|_| self.queue.undo(submission))?;
+        tracing::info!(job, role, caller = caller.name(), "submitted a job");
+        for (key, update) in outdated {
+            accepted.warnings.extend(self.update_run(key, update).await);
         }
-        accepted
+        Ok(accepted)
+    }
+
+    /// Gives a run the new specification of its schedule. Returns a warning if it keeps waiting with the earlier one.
+    async fn update_run(&mut self, old: RunKey, update: Option<Run>) -> Option<String> {
+        let replaced = Some(self.queue.run(old).size());
+        if let Some(run) = update
+            && self
+                .queue
+                .check_share(run.spec.role(), run.size(), replaced, false)
+                .is_ok()
+        {
+            let new = self.queue.begin_retry(run);
+            let is_stored = self.commit().await.is_ok();
+            self.queue.finish_retry(old, new, is_stored);
+            if is_stored {
+                return None;
+            }
+        }
+        let run = self.queue.run(old);
+        let id = self.queue.run_argument(run);
+        (run.state() == RunState::Waiting).then(|| {
+            format!(
+                "the run {id} waits with its earlier specification; `proffer job cancel {id}` makes way for new runs"
+            )
+        })
     }
 
     pub(crate) async fn cancel(
@@ -111,6 +148,20 @@ impl Jobs {
         tracing::info!(removed = ?result.removed, team = target.job.team, caller = change.caller.name(), "removing a job");
         let holder = ReceiptHolder::Job(target.job);
         self.accept(context, &change, holder, target.spec.role(), result).await
+    }
+
+    /// Gives up the results of a run for `job clean`, and locates them.
+    pub(crate) fn begin_cleaning(
+        &mut self,
+        context: &Context<Request>,
+        caller: &Caller,
+        id: &str,
+    ) -> Result<Removal, RequestError> {
+        let key = self.find_to_change(caller, id)?.run_key()?;
+        self.queue.check_finished(key)?;
+        tracing::info!(job = id, caller = caller.name(), "deleting the results of a run");
+        self.queue.release_results(key);
+        Ok(self.plan_removal(context, &[key]))
     }
 
     /// Records that the results of a run have been deleted.

@@ -1,27 +1,33 @@
-//! The results of runs on the agents: the renewal of their leases, and the roles that have no room for more.
+//! The results of runs on the agents: the rounds of calls that maintain them, and the quota of their roles.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_proto::internal::results::{ResultsRequest, ResultsResponse};
 use proffer_proto::results;
 use proffer_proto::roles::is_within;
+use proffer_proto::v1::TaskStatus;
 use proffer_proto::v1::task_status::Reason;
-use proffer_proto::v1::{TaskState, TaskStatus};
-use proffer_sdk::{Context, Masters};
+use proffer_sdk::{Caller, Context, Masters};
+use proffer_units::format_bytes;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Jobs, Request, now};
+use crate::cause::{self, Cause};
 use crate::outputs::ledger::{self, Ledger};
-use crate::outputs::{self, KnownAgent, Removal};
+use crate::outputs::{self, KeptResults, KnownAgent, Removal};
 use crate::queue::RunKey;
 use crate::run::Run;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause before the next round if a round has learned of a wrong lease, or has failed.
+/// The pause between rounds while results change, or work waits for them.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(5);
 const QUOTAS_TTL: Duration = Duration::from_secs(2);
+
+/// The number of runs that a remedy names.
+const LARGEST_MAX: usize = 3;
 
 /// The ids of the known agents, and the responses of those that were called. `None` if the masters did not respond.
 type Round = Option<(BTreeSet<String>, Vec<(String, ResultsResponse)>)>;
@@ -31,21 +37,21 @@ pub(super) struct Results {
     ledger: Ledger,
     /// At most one round of calls to the agents.
     round: JoinSet<Round>,
+    /// `None` if a round is due now.
     next_round_at: Option<Instant>,
-    /// The agents that the next round must call.
-    stale_agents: BTreeSet<String>,
     /// The `disk` limits of the quotas in bytes, by role.
     limits: BTreeMap<String, u64>,
     limits_requested_at: Option<Instant>,
 }
 
-pub(super) fn group_of(run: &Run) -> String {
-    ledger::group(&run.id(), run.record.submitted_ms)
+impl Results {
+    pub(super) fn request_round_soon(&mut self) {
+        self.next_round_at = self.next_round_at.min(Some(Instant::now() + ROUND_INTERVAL_MIN));
+    }
 }
 
-/// Returns true if an agent has refused a task, because its team has filled its share of the disk.
-pub(super) fn is_refusal(status: &TaskStatus) -> bool {
-    status.state() == TaskState::TaskDropped && status.reason() == Reason::ContainerLimitationDisk
+pub(super) fn group_of(run: &Run) -> String {
+    ledger::group(&run.id(), run.record.submitted_ms)
 }
 
 async fn round(
@@ -81,74 +87,100 @@ impl Jobs {
     /// Accounts for the update of an active attempt, and adds the remedy to one that reports a lack of room.
     pub(super) fn observe_results(&mut self, status: &mut TaskStatus) -> Option<()> {
         let bytes = results::bytes(status);
-        let lacks_room =
-            is_refusal(status) || status.reason() == Reason::ContainerLimitationDisk && status.exit_status == Some(0);
-        if bytes.is_none() && !lacks_room {
+        let has_logs = cause::outcome(status)?.is_err_and(Cause::has_output);
+        let lacks_room = status.reason() == Reason::ContainerLimitationDisk
+            && (cause::is_refusal(status) || status.exit_status == Some(0));
+        if bytes.is_none() && !has_logs && !lacks_room {
             return None;
         }
+
+        self.results.request_round_soon();
         let run = self.queue.run(self.queue.find_attempt(&status.task_id.value)?.0);
-        let (group, role) = (group_of(run), run.spec.role().to_owned());
-        let (ledger, agent_id) = (&mut self.results.ledger, &status.agent_id.as_ref()?.value);
-        if is_refusal(status) {
-            ledger.mark_full(agent_id, &role);
+        let role = run.spec.role();
+        if lacks_room {
+            status.message = Some(format!("{}; {}", status.message(), self.remedy(role)));
         }
-        match bytes {
-            Some(bytes) => ledger.add(agent_id, group, &role, bytes),
-            None => status.message = Some(format!("{}; {}", status.message(), ledger.remedy(&role))),
+        if bytes.is_some() || has_logs {
+            let agent_id = &status.agent_id.as_ref()?.value;
+            self.results
+                .ledger
+                .add(agent_id, group_of(run), role, bytes.unwrap_or(0));
         }
         Some(())
     }
 
     /// Applies the last round of calls to the agents, and starts the next one when it is due.
     pub(super) fn renew_results(&mut self, context: &Context<Request>) {
-        if let Some(joined) = self.results.round.try_join_next() {
-            let round = joined.expect("a round is never aborted, and a panic in it is a bug");
-            let has_responses = round.as_ref().is_none_or(|(_, responses)| !responses.is_empty());
-            if let Some((known, responses)) = round {
-                self.results.ledger.update(Instant::now(), &known, responses);
-            }
-            let pause = match has_responses
-                && self
-                    .requests()
-                    .values()
-                    .flatten()
-                    .any(|request| !request.leases.is_empty())
-            {
-                true => ROUND_INTERVAL_MIN,
-                false => ROUND_INTERVAL,
-            };
-            self.results.next_round_at = Some(Instant::now() + pause);
+        let Self { results, queue, .. } = self;
+        // Agents must not delete outputs for a change that a failover would undo.
+        if !queue.dirty.is_empty() {
+            return;
         }
-        let is_due =
-            !self.results.stale_agents.is_empty() || self.results.next_round_at.is_none_or(|at| at <= Instant::now());
-        if let Some(framework_id) = context
-            .framework_id()
-            .filter(|_| is_due && self.results.round.is_empty())
-        {
-            let mut requests = self.requests();
-            for agent_id in std::mem::take(&mut self.results.stale_agents) {
-                requests.entry(agent_id).or_default().get_or_insert_default();
+        let mut is_urgent = std::mem::take(&mut queue.has_released_results);
+        if let Some(joined) = results.round.try_join_next() {
+            let round = joined.expect("a round is never aborted, and a panic in it is a bug");
+            if round.as_ref().is_none_or(|(_, responses)| !responses.is_empty()) {
+                results.request_round_soon();
             }
+            if let Some((known, responses)) = round {
+                let reconcile = |agent_id: &str, group: &str, tasks| queue.reconcile_outputs(agent_id, group, tasks);
+                is_urgent |= results
+                    .ledger
+                    .finish_round(Instant::now(), &known, responses, reconcile);
+            }
+        }
+        if is_urgent {
+            results.next_round_at = None;
+        }
+
+        let is_due = results.round.is_empty() && results.next_round_at.is_none_or(|at| at <= Instant::now());
+        if let Some(framework_id) = context.framework_id().filter(|_| is_due) {
+            results.next_round_at = Some(Instant::now() + ROUND_INTERVAL);
+            let requests = results
+                .ledger
+                .begin_round(Instant::now(), |group| queue.expectation(now(), group));
             let masters = self.cluster.masters().clone();
-            self.results
+            results
                 .round
                 .spawn(round(masters, framework_id.value.clone(), requests));
         }
     }
 
-    fn requests(&self) -> BTreeMap<String, Option<ResultsRequest>> {
-        let run_of = |group: &str| {
-            let (name, number, submitted_ms) = ledger::parse_group(group)?;
-            self.queue.find_submitted(name, number, submitted_ms)
+    /// Starts a round if outputs of a run lack their agent, and may be on one with a new id. Returns true in that case.
+    pub(crate) async fn search_outputs(&mut self, caller: &Caller, id: &str) -> bool {
+        let key = self.queue.find(caller, id).ok().and_then(|target| target.run);
+        let Some(run) = key.map(|key| self.queue.run(key)).filter(|run| run.output_count() > 0) else {
+            return false;
         };
-        let lease = |group: &str| match run_of(group) {
-            Some(run) => ledger::lease(now(), run.record.finished.map(|(_, time)| time)),
-            None => Duration::ZERO,
-        };
-        self.results.ledger.requests(Instant::now(), lease)
+        self.cluster.reload_agents().await;
+        let agents = self.cluster.cached_agents().iter().map(KnownAgent::from);
+        let up = BTreeSet::from_iter(agents.filter(|agent| agent.may_be_up).map(|agent| agent.id));
+        let group = group_of(run);
+        let is_searching = run.output_holders().any(|holder| !up.contains(holder))
+            && up.iter().any(|agent_id| self.results.ledger.may_find(agent_id, &group));
+        if is_searching {
+            self.results.next_round_at = None;
+        }
+        is_searching
     }
 
-    /// Finds the roles whose steps with outputs must wait: those at a quota limit, and those that every agent refuses.
+    pub(crate) fn kept_results(&self, caller: &Caller, agent_id: Option<&str>) -> KeptResults {
+        let ledger = &self.results.ledger;
+        let mut kept = KeptResults {
+            bytes_by_role: ledger.bytes_by_role().clone(),
+            runs: Vec::new(),
+        };
+        kept.bytes_by_role.retain(|role, _| caller.lists_in(role));
+        let Some(agent_id) = agent_id else { return kept };
+        for run in self.queue.with_results().filter(|run| caller.lists_in(run.spec.role())) {
+            if run.output_holders().any(|holder| holder == agent_id) || ledger.holds(agent_id, &group_of(run)) {
+                kept.runs.push(self.queue.run_argument(run));
+            }
+        }
+        kept
+    }
+
+    /// Finds the roles whose steps with outputs must wait, because their results have reached a quota's limit.
     pub(super) async fn check_room(&mut self) {
         let has_outputs = |run: &Run| run.spec.steps.iter().any(|step| !step.outputs.is_empty());
         let runs = self.queue.unfinished().filter(|(_, run)| has_outputs(run));
@@ -165,14 +197,13 @@ impl Jobs {
 
     async fn refresh_limits(&mut self) {
         let results = &mut self.results;
-        if !results.ledger.is_empty() && results.limits_requested_at.is_none_or(|at| at.elapsed() >= QUOTAS_TTL) {
+        if !results.ledger.bytes_by_role().is_empty()
+            && results.limits_requested_at.is_none_or(|at| at.elapsed() >= QUOTAS_TTL)
+        {
             if let Some(limits) = self.cluster.disk_limits().await {
                 results.limits = limits;
             }
             results.limits_requested_at = Some(Instant::now());
-        }
-        if !results.ledger.full_agents().is_empty() {
-            self.cluster.refresh_agents().await;
         }
     }
 
@@ -180,16 +211,35 @@ impl Jobs {
         let Results { ledger, limits, .. } = &self.results;
         let is_reached =
             |(owner, limit): &(&String, &u64)| is_within(role, owner) && ledger.bytes(owner) >= (**limit).max(1);
-        if let Some((owner, _)) = limits.iter().find(is_reached) {
-            return Some(format!(
-                "the kept results of role {owner} have reached the `disk` limit of its quota"
-            ));
+        let (owner, _) = limits.iter().find(is_reached)?;
+        Some(format!(
+            "the kept results of role {owner} have reached the `disk` limit of its quota"
+        ))
+    }
+
+    /// Advice on making room, with the role's largest runs.
+    fn remedy(&self, role: &str) -> String {
+        let mut groups = Vec::from_iter(self.results.ledger.sizes(role));
+        groups.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        let describe = |(group, bytes): (&str, u64)| {
+            let run = self.queue.run(self.queue.find_group(group)?);
+            let note = if run.is_finished() {
+                ""
+            } else {
+                " and must be cancelled first"
+            };
+            Some(format!(
+                "{} has {}{note}",
+                self.queue.run_argument(run),
+                format_bytes(bytes)
+            ))
+        };
+        let largest = Vec::from_iter(groups.into_iter().filter_map(describe).take(LARGEST_MAX));
+        let remedy = "`proffer job clean ID` deletes the results of a finished run";
+        if largest.is_empty() {
+            return remedy.to_owned();
         }
-        let full = ledger.full_agents().remove(role)?;
-        let agents = self.cluster.cached_agents().iter().filter(|agent| agent.active);
-        let mut ids = agents.filter_map(|agent| agent.agent_info.id.as_ref());
-        ids.all(|id| full.contains(id.value.as_str()))
-            .then(|| "the kept results of its team fill the team's share of the disk on every agent".to_owned())
+        format!("{remedy} ({})", largest.join(", "))
     }
 
     /// The reason why a role's steps with outputs wait, with the remedy.
@@ -198,7 +248,7 @@ impl Jobs {
         Some(format!(
             "{}; {}, or an administrator can grant more disk",
             self.lack_of_room(role)?,
-            self.results.ledger.remedy(role)
+            self.remedy(role)
         ))
     }
 
@@ -207,26 +257,16 @@ impl Jobs {
         let runs = || keys.iter().map(|key| self.queue.run(*key));
         let groups = Vec::from_iter(runs().map(group_of));
         let holders = groups.iter().flat_map(|group| self.results.ledger.holders(group));
-        let sandboxes = runs()
-            .flat_map(|run| &run.steps)
-            .flat_map(|progress| progress.sandboxes.values());
         Removal {
             run_id: runs().next_back().map(Run::id).unwrap_or_default(),
             framework_id: context.framework_id().cloned().unwrap_or_default().value,
-            holders: holders
-                .chain(sandboxes.map(|(_, agent_id)| agent_id))
-                .cloned()
-                .collect(),
+            holders: holders.chain(runs().flat_map(Run::output_holders)).cloned().collect(),
             groups,
         }
     }
 
-    /// Asks the agents again on which a removal may have made room.
-    pub(crate) fn refresh_results(&mut self, groups: &[String]) {
-        let Results {
-            ledger, stale_agents, ..
-        } = &mut self.results;
-        stale_agents.extend(groups.iter().flat_map(|group| ledger.holders(group)).cloned());
-        stale_agents.extend(ledger.full_agents().into_values().flatten().map(str::to_owned));
+    /// Asks the agents again after a removal.
+    pub(crate) fn refresh_results(&mut self) {
+        self.results.next_round_at = None;
     }
 }

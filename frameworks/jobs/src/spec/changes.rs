@@ -35,7 +35,6 @@ impl JobSpec {
         }
         let mut fields = options.fields.clone();
         mark_inline_secrets(&mut fields);
-        let mut fields = options.fields.clone();
         job.extend(fields.remove_entry("priority"));
         for (name, step) in named_steps(&mut job) {
             if names.contains(&name.as_str()) {

@@ -49,3 +49,25 @@ fn only_unused_archives_of_the_same_team_make_room_or_expire() {
     uploads.prune(SystemTime::now() + 2 * RETENTION).unwrap();
     assert!(has("a", "2") && !has("b", "1"));
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_full_disk_evicts_unused_archives_and_keeps_no_part() {
+    let (_directory, uploads) = store();
+    let archives = ["used", "unused", "new"].map(|role| id(role, "1"));
+    for archive in &archives {
+        uploads.append(archive, 0, 1, b"1").unwrap();
+    }
+    for archive in &archives[..2] {
+        File::open(uploads.path(archive))
+            .unwrap()
+            .set_modified(SystemTime::UNIX_EPOCH)
+            .unwrap();
+    }
+    uploads.set_in_use([archives[0].clone()].into());
+
+    let part = uploads.path(&id("a", "2")).with_extension("part");
+    std::os::unix::fs::symlink("/dev/full", &part).unwrap();
+    assert!(uploads.append(&id("a", "2"), 0, 1, b"2").is_err() && !part.exists());
+    assert_eq!(archives.map(|archive| uploads.size(&archive)), [Some(1), None, Some(1)]);
+}

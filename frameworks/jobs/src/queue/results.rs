@@ -1,0 +1,84 @@
+//! The results of runs: their leases, their places, and the outputs that no run needs any more.
+
+use std::time::Duration;
+
+use super::{Key, Queue, RunKey};
+use crate::Millis;
+use crate::indices::chunk_of;
+use crate::outputs::ledger::{self, Expectation, Revision};
+use crate::run::Run;
+use crate::task_id::AttemptId;
+
+impl Queue {
+    /// The runs that have results, newest first.
+    pub(crate) fn with_results(&self) -> impl Iterator<Item = &Run> {
+        self.runs.values().rev().filter(|run| run.has_results())
+    }
+
+    pub(crate) fn find_group(&self, group: &str) -> Option<RunKey> {
+        let (name, number, submitted_ms) = ledger::parse_group(group)?;
+        self.find_submitted(name, number, submitted_ms)
+    }
+
+    /// Gives up the results of a finished run. An agent that is down deletes them when it returns.
+    pub(crate) fn release_results(&mut self, key: RunKey) {
+        self.run_mut(key).record.is_cleaned = true;
+        self.dirty.insert(Key::Run(key));
+        self.has_released_results = true;
+    }
+
+    /// The state in which agents should keep a group. A group without a run gets no lease.
+    pub(crate) fn expectation(&self, now: Millis, group: &str) -> Expectation {
+        let Some(key) = self.find_group(group) else {
+            return Expectation::default();
+        };
+        let run = self.run(key);
+        let lease = ledger::lease(now, run.record.finished.map(|(_, time)| time));
+        Expectation {
+            lease: if run.record.is_cleaned { Duration::ZERO } else { lease },
+            tasks: run.output_count() + run.discarded_count(),
+            revision: Revision {
+                key,
+                discarded: run.discarded_count(),
+                is_finished: run.is_finished(),
+                is_cleaned: run.record.is_cleaned,
+            },
+        }
+    }
+
+    /// Records that an agent has the outputs of these tasks, which it may have run under an earlier id. Returns the tasks
+    /// whose outputs it must delete.
+    pub(crate) fn reconcile_outputs(&mut self, agent_id: &str, group: &str, task_ids: Vec<String>) -> Vec<String> {
+        let Some(key) = self.find_group(group) else {
+            return Vec::new();
+        };
+        if self.run(key).record.is_cleaned {
+            return task_ids;
+        }
+        let mut obsolete = Vec::new();
+        for task_id in &task_ids {
+            let Some(id) = AttemptId::parse(task_id) else { continue };
+            let run = self.run(key);
+            let Some(step) = run.spec.steps.iter().position(|step| step.name == id.step) else {
+                continue;
+            };
+            let progress = &run.steps[step];
+            let is_discarded = progress
+                .discarded
+                .get(&id.index)
+                .is_some_and(|suffix| suffix == id.suffix);
+            match progress.sandboxes.get(&id.index) {
+                _ if is_discarded => obsolete.push(task_id.clone()),
+                Some((suffix, _)) if suffix != id.suffix => obsolete.push(task_id.clone()),
+                Some((suffix, holder)) if holder != agent_id => {
+                    let place = (suffix.clone(), agent_id.to_owned());
+                    self.run_mut(key).steps[step].sandboxes.insert(id.index, place);
+                    self.dirty.insert(Key::Tasks(key, step, chunk_of(id.index)));
+                }
+                // An unknown attempt stays, because the run may yet adopt it after a restore of the masters.
+                _ => {}
+            }
+        }
+        obsolete
+    }
+}
