@@ -136,6 +136,10 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
         _ => find_any(&agents, agent),
     }?;
     let is_unreachable = unreachable(&agents).any(|info| info.id.as_ref() == Some(&id));
+    #[cfg(feature = "jobs")]
+    if matches!(command, AgentsCommand::Drain { .. } | AgentsCommand::Gone(_)) {
+        super::job::results::warn_before_retirement(&cluster, &id).await;
+    }
     let result = match &command {
         AgentsCommand::Drain { grace, mark_gone, .. } => {
             let grace = grace.map(|seconds| Duration::from_secs(seconds.into()));

@@ -148,6 +148,8 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
             if !force {
                 maintenance_guard::check(&cluster, &machines).await?;
             }
+            #[cfg(feature = "jobs")]
+            maintenance_guard::warn_about_results(&cluster, &machines).await;
             cluster.operator().start_maintenance(machines).await.or_fail(&cluster)
         }
         MaintenanceCommand::Stop { cluster, machines } => {

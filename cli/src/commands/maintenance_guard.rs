@@ -34,6 +34,21 @@ pub(super) async fn check(cluster: &ClusterArgs, machines: &[MachineId]) -> Resu
     )))
 }
 
+/// Names the results of batch jobs that are unavailable while the machines are down.
+#[cfg(feature = "jobs")]
+pub(super) async fn warn_about_results(cluster: &ClusterArgs, machines: &[MachineId]) {
+    let listed = cluster.operator().get_agents().await.unwrap_or_default();
+    for agent in listed.agents.iter().chain(&listed.unreachable_agents) {
+        if let Some(id) = &agent.agent_info.id
+            && machines
+                .iter()
+                .any(|machine| matches(machine, &agent.agent_info, agent.pid()))
+        {
+            super::job::results::warn_before_retirement(cluster, id).await;
+        }
+    }
+}
+
 /// Returns true for an active task with the ordered drain label. A drain leaves it to the scheduler to stop such a
 /// task.
 pub(super) fn needs_ordered_drain(task: &Task) -> bool {

@@ -83,6 +83,9 @@ struct QuotaRow {
     reserved: Amounts,
     #[serde(skip_serializing_if = "Option::is_none")]
     task_bounds: Option<BoundsFields>,
+    /// The `disk` that the results of batch jobs use.
+    #[serde(skip_serializing_if = "Amounts::is_empty")]
+    results: Amounts,
 }
 
 columns!(row: QuotaRow {
@@ -93,6 +96,7 @@ columns!(row: QuotaRow {
     "OFFERED" => show_amounts(&row.offered),
     "RESERVED" => show_amounts(&row.reserved),
     "TASK BOUNDS" => output::or_dash(row.task_bounds),
+    "RESULTS" => show_amounts(&row.results),
 } terminal {
     "ROLE" => row.role,
     "GUARANTEE" => describe_amounts(&row.guarantees),
@@ -100,7 +104,8 @@ columns!(row: QuotaRow {
     "ALLOCATED" => describe_amounts(&row.allocated),
     "RESERVED" => describe_amounts(&row.reserved),
     "TASK BOUNDS" => output::or_dash(row.task_bounds),
-} optional ["RESERVED", "TASK BOUNDS"]);
+    "RESULTS" => describe_amounts(&row.results),
+} optional ["RESERVED", "TASK BOUNDS", "RESULTS"]);
 
 /// One role's quota in a `--file`.
 #[derive(Debug, Deserialize)]
@@ -194,7 +199,10 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
             let mut operator = cluster.operator();
             let status = operator.get_quota().await.or_fail(&cluster)?;
             let bounds = operator.get_task_bounds().await.or_fail(&cluster)?;
-            print_list(&output, &rows(&status, &bounds.by_role), &operator)
+            let rows = rows(&status, &bounds.by_role);
+            #[cfg(feature = "jobs")]
+            let rows = with_results(&cluster, rows).await;
+            print_list(&output, &rows, &operator)
         }
         QuotaCommand::Set {
             cluster,
@@ -236,10 +244,32 @@ fn rows(status: &QuotaStatus, bounds: &BTreeMap<String, TaskBounds>) -> Vec<Quot
             offered: amounts_of(&usage.offered),
             reserved: amounts_of(&usage.reserved),
             task_bounds: bounds.get(role).copied().map(BoundsFields::from),
+            results: Amounts::new(),
         }
     };
     let roles = status.configs.iter().map(|config| &config.role).chain(bounds.keys());
     BTreeSet::from_iter(roles).into_iter().map(to_row).collect()
+}
+
+#[cfg(feature = "jobs")]
+async fn with_results(cluster: &ClusterArgs, mut rows: Vec<QuotaRow>) -> Vec<QuotaRow> {
+    let kept = super::job::results::kept(cluster, None)
+        .await
+        .unwrap_or_else(|failure| {
+            eprintln!("warning: the results of batch jobs are not shown: {failure}");
+            Default::default()
+        });
+    for row in &mut rows {
+        let within = kept
+            .bytes_by_role
+            .iter()
+            .filter(|(role, _)| proffer_proto::roles::is_within(role, &row.role));
+        let mebibytes = within.map(|(_, bytes)| bytes).sum::<u64>().div_ceil(1 << 20);
+        if mebibytes > 0 {
+            row.results.insert("disk".to_owned(), mebibytes as f64);
+        }
+    }
+    rows
 }
 
 fn config_of(status: &QuotaStatus, role: &str) -> QuotaConfig {

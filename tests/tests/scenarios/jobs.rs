@@ -7,7 +7,9 @@ mod files;
 mod placement;
 pub(crate) mod python;
 mod results;
+mod results_model;
 mod scale;
+mod starts;
 mod sweep;
 mod unconfirmed;
 

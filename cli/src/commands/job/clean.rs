@@ -21,7 +21,7 @@ pub(super) async fn run(target: &Target) -> Result<(), Failure> {
     match cleaned.problems.is_empty() {
         true => Ok(()),
         false => Err(Failure::failed(
-            "some results may remain; run the command again when their agents are back",
+            "some results may remain; their agents release them when they are back",
         )),
     }
 }

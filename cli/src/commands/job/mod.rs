@@ -5,6 +5,7 @@ mod clean;
 mod download;
 mod listing;
 mod logs;
+pub(crate) mod results;
 mod retry;
 mod spec;
 mod tasks;
@@ -136,7 +137,8 @@ pub(crate) enum JobCommand {
     },
     /// Run again the tasks of a finished run that have not succeeded or have lost their outputs, and all steps after them.
     ///
-    /// --index selects other tasks. The flags for resources and code change the steps at which the retry starts.
+    /// --index selects other tasks. The flags for resources and code change the steps at which the retry starts. They
+    /// also change a run that is still waiting.
     Retry {
         #[command(flatten)]
         target: Target,

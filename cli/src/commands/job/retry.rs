@@ -22,6 +22,9 @@ pub(crate) struct RetryArgs {
     /// Also repeat tasks with `at_most_once`.
     #[arg(long)]
     force: bool,
+    /// New priority within the role, from -1000 to 1000.
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    priority: Option<i32>,
     /// Job file or script that replaces the run's specification. Its steps and arrays must be the same.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -40,11 +43,11 @@ pub(super) async fn run(target: &Target, args: &RetryArgs) -> Result<(), Failure
         .as_ref()
         .map(|path| read_file(path, &args.command, args.request.request_id.as_deref()));
     let (job, directory) = file.transpose()?.unzip();
-    let command = json!({ "argv": job.is_none().then_some(&args.command) });
+    let others = json!({ "argv": job.is_none().then_some(&args.command), "priority": args.priority });
     let mut options = RetryOptions {
         tasks: args.selection.to_selection(),
         force: args.force,
-        fields: args.task.with([json!(args.step), command]),
+        fields: args.task.with([json!(args.step), others]),
         job,
         upload: None,
     };

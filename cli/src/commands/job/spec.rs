@@ -117,6 +117,9 @@ struct FieldArgs {
     /// File or directory that each task leaves for `proffer job download`; can be repeated.
     #[arg(long, value_name = "PATH")]
     outputs: Vec<String>,
+    /// Keep the outputs and logs of a finished run for this long, such as 2h; by default and at most 7 days.
+    #[arg(long, value_name = "DURATION")]
+    keep_results: Option<String>,
 }
 
 /// The flags that set the field of the same name, and that `job retry` has too.
@@ -257,6 +260,13 @@ pub(super) fn read_file(
     let unreadable = |error| Failure::failed(format!("cannot read {}: {error}", path.display()));
     let bytes = read_bounded(path).map_err(unreadable)?;
     if let Some(fields) = file::from_script(&bytes, arguments).map_err(rejected)? {
+        if let Some(directives) = foreign_directives(&String::from_utf8_lossy(&bytes)) {
+            eprintln!(
+                "warning: the script's directives for another batch system are ignored: {}. Pass flags such as --array, \
+                 --cpus, --mem and --time-limit instead",
+                crate::output::printable(&directives)
+            );
+        }
         return Ok((unnamed_job(request_id).into_iter().chain(fields).collect(), None));
     }
     let mut job = file::parse(bytes).map_err(rejected)?;
@@ -267,6 +277,17 @@ pub(super) fn read_file(
     file::inline(&mut job, &mut |name| read_bounded(&directory.join(name))).map_err(rejected)?;
     let upload = file::take_upload(&mut job).map_err(rejected)?;
     Ok((job, upload.map(|upload| directory.join(upload))))
+}
+
+/// Lists the lines of a script that Slurm, PBS, LSF, Grid Engine or HyperQueue would take as options.
+fn foreign_directives(script: &str) -> Option<String> {
+    let is_directive = |line: &&str| {
+        let mut options = ["#SBATCH", "#PBS", "#BSUB", "#$", "#HQ"]
+            .into_iter()
+            .filter_map(|prefix| line.strip_prefix(prefix));
+        options.any(|option| option.trim_start().starts_with('-'))
+    };
+    crate::commands::abbreviated_list(script.lines().map(str::trim).filter(is_directive))
 }
 
 /// Validates a job. Other commands take `TEAM/NAME`, so the rejection of such a name gives the equivalent flags.
@@ -345,6 +366,17 @@ mod tests {
         let refusal = read(file, &["DIR/file"]).unwrap_err();
         assert!(refusal.ends_with("`--name c2 --role data/etl`"), "{refusal}");
         assert!(read(file, &["DIR/file", "--name", "c2", "--role", "data/etl"]).is_ok());
+    }
+
+    #[test]
+    fn directives_of_other_batch_systems_are_found() {
+        let script =
+            "#!/bin/sh\n#SBATCH --array=1-10\r\n##SBATCH -n 2\n#$HOME is set\n#PBS -l mem=1gb\necho '#SBATCH -x'";
+        assert_eq!(
+            foreign_directives(script).unwrap(),
+            "#SBATCH --array=1-10, #PBS -l mem=1gb"
+        );
+        assert_eq!(foreign_directives("#!/bin/sh\ntrue"), None);
     }
 
     #[test]

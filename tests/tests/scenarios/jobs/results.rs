@@ -12,7 +12,7 @@ use super::files::fails;
 use super::{job, lines, start};
 
 /// The sandboxes of the tasks whose ids start with a prefix, on one agent.
-fn sandboxes(teams: &mut Teams, agent: usize, prefix: &str) -> Vec<PathBuf> {
+pub(super) fn sandboxes(teams: &mut Teams, agent: usize, prefix: &str) -> Vec<PathBuf> {
     let entries = |directory: PathBuf| {
         fs::read_dir(directory)
             .into_iter()
@@ -123,7 +123,7 @@ async fn inputs_reach_another_agent_and_lost_outputs_are_reported_and_written_ag
     teams.stop().await
 }
 
-async fn until_shown(caller: &Caller, id: &str, expected: &str) -> anyhow::Result<String> {
+pub(super) async fn until_shown(caller: &Caller, id: &str, expected: &str) -> anyhow::Result<String> {
     let show = async || caller.succeed(&["job", "show", id]).await;
     until(expected, async || Ok(show().await?.contains(expected))).await?;
     show().await
@@ -146,7 +146,7 @@ async fn a_team_that_fills_its_disk_waits_until_it_cleans_up_and_others_run() ->
     fails(anna, &too_large, 1, "do not fit into the share of the team `a`").await?;
     anna.succeed(&["job", "run", &writing("big", "12M")?, "--wait"]).await?;
     anna.succeed(&["job", "run", &writing("next", "2M")?]).await?;
-    let shown = until_shown(anna, "next", "fill the team's share of the disk on every agent").await?;
+    let shown = until_shown(anna, "next", "has filled its share of the agent's disk").await?;
     ensure!(
         shown.contains("`proffer job clean ID`") && shown.contains("big.1 has 12"),
         "{shown}"
@@ -168,7 +168,7 @@ async fn a_team_that_fills_its_disk_waits_until_it_cleans_up_and_others_run() ->
         Ok(anna.succeed(&["job", "plan", &last]).await?.contains(reason))
     })
     .await?;
-    anna.succeed(&["job", "run", &last]).await?;
+    fails(anna, &["job", "run", &last], 0, reason).await?;
     until_shown(anna, "last", reason).await?;
     anna.succeed(&["job", "clean", "next.1"]).await?;
     anna.succeed(&["job", "wait", "last"]).await?;

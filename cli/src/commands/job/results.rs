@@ -1,0 +1,55 @@
+//! The results that agents keep for batch jobs, for the commands on quotas and agents.
+
+use std::time::Duration;
+
+use proffer_jobs::outputs::KeptResults;
+use proffer_proto::v1::AgentId;
+
+use super::{DEFAULT_FRAMEWORK, JobScheduler, SchedulerClient, decode, percent_encoded};
+use crate::commands::{ClusterArgs, OrFail, abbreviated_list};
+use crate::exit::Failure;
+use crate::output::printable;
+
+/// These commands must work while the scheduler does not.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks the default scheduler. A cluster without one has no results.
+pub(crate) async fn kept(cluster: &ClusterArgs, agent: Option<&AgentId>) -> Result<KeptResults, Failure> {
+    let request = async {
+        let mut frameworks = cluster.operator().get_frameworks().await.or_fail(cluster)?.frameworks;
+        frameworks.retain(|framework| framework.framework_info.name == DEFAULT_FRAMEWORK);
+        if frameworks.is_empty() {
+            return Ok(KeptResults::default());
+        }
+        if !frameworks.iter().any(|framework| framework.connected) {
+            return Err(Failure::failed("their scheduler is not connected"));
+        }
+        let client = SchedulerClient::find_registered(&JobScheduler::default_of(cluster).args()).await?;
+        let query = agent.map(|id| format!("?agent={}", percent_encoded(id.as_str())));
+        decode(
+            client
+                .request("GET", &format!("/v1/results{}", query.unwrap_or_default()), None)
+                .await?,
+        )
+    };
+    let response = tokio::time::timeout(TIMEOUT, request).await;
+    response.map_err(|_| Failure::failed("their scheduler does not respond"))?
+}
+
+/// Names the runs whose results become unavailable with an agent.
+pub(crate) async fn warn_before_retirement(cluster: &ClusterArgs, agent: &AgentId) {
+    let warning = match kept(cluster, Some(agent)).await {
+        Ok(kept) => {
+            let Some(runs) = abbreviated_list(kept.runs.iter().map(String::as_str)) else {
+                return;
+            };
+            format!(
+                "agent {agent} has the only copy of unexpired results of {runs}. They are available only while an agent \
+                 runs with its work directory. `proffer job download ID` saves outputs, and `proffer job retry \
+                 ID` writes lost ones again"
+            )
+        }
+        Err(failure) => format!("failed to check agent {agent} for results of batch jobs: {failure}"),
+    };
+    eprintln!("warning: {}", printable(&warning));
+}
