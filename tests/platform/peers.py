@@ -2,19 +2,72 @@
 
 import json
 import os
+import socket
 import subprocess
 import urllib.parse
 import urllib.request
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from cluster import ROOT, TIMEOUT, wait_for
+from images import StandIn
 from network import Network
 
 SEAWEEDFS = Path(os.environ.get("PROFFER_SEAWEEDFS", ROOT / "target/seaweedfs/bin/weed"))
 
 STARTS_MAX = 3
+
+
+class Certificate:
+    """A self-signed certificate for some host names."""
+
+    def __init__(self, directory: Path, names: Sequence[str]) -> None:
+        self.path = directory / "certificate.pem"
+        self.key = directory / "key.pem"
+        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
+        subject = ["-subj", f"/CN={names[0]}", "-addext", "subjectAltName=" + ",".join(f"DNS:{name}" for name in names)]
+        files = ["-keyout", str(self.key), "-out", str(self.path)]
+        subprocess.run([*request.split(), *subject, *files], check=True, capture_output=True)
+
+
+class Registry:
+    """Debian's docker-registry, with TLS and one login."""
+
+    user = "deploy"
+    password = "password-of-deploy"
+    _password_bcrypt = "$2b$04$zqqhzFxN7z4T8QO/689.sOdIQPfXZ7F8DarL2LOvJh6CbviaAQ0sG"
+
+    def __init__(self, network: Network, directory: Path, certificate: Certificate) -> None:
+        directory.mkdir()
+        host = network.add()
+        self.address = f"{host}:5000"
+        self._directory = directory
+        self._env = {"PATH": os.environ["PATH"], "SSL_CERT_FILE": str(certificate.path)}
+        (directory / "htpasswd").write_text(f"{self.user}:{self._password_bcrypt}\n")
+        configuration = {
+            "version": "0.1",
+            "storage": {"filesystem": {"rootdirectory": directory / "data"}},
+            "http": {"addr": ":5000", "tls": {"certificate": certificate.path, "key": certificate.key}},
+            "auth": {"htpasswd": {"realm": "test", "path": directory / "htpasswd"}},
+        }
+        (directory / "config.yml").write_text(json.dumps(configuration, default=str))
+        network.start(host, directory / "log", self._env, "docker-registry", "serve", directory / "config.yml")
+
+        def listens() -> bool:
+            with socket.socket() as probe:
+                return probe.connect_ex((host, 5000)) == 0
+
+        wait_for("the registry", listens, timeout=60)
+
+    def push(self, image: StandIn) -> None:
+        image.add_to(self._directory)
+        # The link's own name has a colon, at which skopeo would split it.
+        archive = (self._directory / f"{image.reference}.tar").resolve()
+        places = [f"docker-archive:{archive}", f"docker://{self.address}/{image.reference}"]
+        login = f"--dest-creds={self.user}:{self.password}"
+        subprocess.run(["skopeo", "copy", "--quiet", login, *places], env=self._env, check=True)
 
 
 class S3:
@@ -25,7 +78,7 @@ class S3:
     access_key = "someone"
     secret_key = "secret-of-someone"
 
-    def __init__(self, network: Network, directory: Path) -> None:
+    def __init__(self, network: Network, directory: Path, certificate: Certificate | None = None) -> None:
         directory.mkdir()
         host = network.add()
         self.endpoint = f"http://{network.address(host)}:8333"
@@ -45,6 +98,10 @@ class S3:
             "s3.config": directory / "s3.json",
             "s3.port.iceberg": 0,
         }
+        self._connection = {"AWS_ENDPOINT": self.endpoint, "AWS_ALLOW_HTTP": "true"}
+        if certificate:
+            flags |= {"s3.port.https": 8443, "s3.cert.file": certificate.path, "s3.key.file": certificate.key}
+            self._connection = {"AWS_ENDPOINT": f"https://{host}:8443", "AWS_CA_BUNDLE": str(certificate.path)}
         words = [f"-logdir={directory}", "server", "-s3", *(f"-{name}={value}" for name, value in flags.items())]
         log = directory / "log"
         # Its parts start together, and on a busy machine one may give up on another.
@@ -65,7 +122,7 @@ class S3:
     @property
     def variables(self) -> dict[str, str]:
         keys = {"AWS_ACCESS_KEY_ID": self.access_key, "AWS_SECRET_ACCESS_KEY": self.secret_key}
-        return keys | {"AWS_ENDPOINT": self.endpoint, "AWS_ALLOW_HTTP": "true"}
+        return keys | self._connection
 
     def _put(self, path: str, *flags: str) -> bool:
         login = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{self.access_key}:{self.secret_key}"]

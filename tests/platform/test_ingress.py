@@ -16,6 +16,7 @@ import pytest
 from cluster import PACKAGES, ROLE, TIMEOUT, wait_for
 from homes import home
 from load import Writer
+from peers import Certificate
 from release import released_package
 from stand_ins.ingress import STAND_IN
 from websockets.sync.client import connect
@@ -50,12 +51,11 @@ def is_ready(host):
 
 def store_certificate(cluster, directory):
     """Stores a new certificate as a secret, and returns a client context that trusts only it."""
-    key, certificate = directory / "key.pem", directory / "certificate.pem"
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
-    names = ["-subj", f"/CN={NAME}", "-addext", f"subjectAltName=DNS:{NAME}"]
-    subprocess.run([*request.split(), *names, "-keyout", key, "-out", certificate], check=True, capture_output=True)
-    cluster.run("secret", "put", f"{ROLE}/certificate", stdin=certificate.read_text() + key.read_text())
-    return ssl.create_default_context(cafile=certificate)
+    certificate = Certificate(directory, [NAME])
+    cluster.run(
+        "secret", "put", f"{ROLE}/certificate", stdin=certificate.path.read_text() + certificate.key.read_text()
+    )
+    return ssl.create_default_context(cafile=certificate.path)
 
 
 def run_web(cluster, version):
@@ -120,7 +120,7 @@ def test_ingress_fails_no_request_in_updates(start_site, tmp_path):
         wait_for("the route", lambda host=host: get(host, HTTP)[0] == 200)
         assert check(host, HTTP) == "one http"
         assert check(host, HTTPS, tls=tls) == "one https"
-        assert check(host, OWN, name="any").startswith("one")
+        assert check(host, OWN, name="any") == "one http"
         assert get(host, HTTP, name="other.example.org")[0] == 503
     assert "haproxy_backend_http_requests_total" in cluster.scrape("ingress", count=2)
 
@@ -239,7 +239,7 @@ def test_ingress_works_with_each_version_of_haproxy(start_site, tmp_path):
     parameter_sets = [
         {},
         times | {"https": f"*:443 ssl crt {pem}", "keepalive": "on", "maxconn": 100, "stats_socket": "/run/admin"},
-        {"http": "off", "check": "off", "idle_close": "off", "unlabelled": "off"},
+        {"http": "off", "check": "off", "idle_close": "off", "unlabelled": "off", "trusted_proxies": "10.0.0.0/8,::1"},
     ]
     rendered = site.shared / "haproxy.cfg"
 
@@ -257,9 +257,14 @@ def test_ingress_works_with_each_version_of_haproxy(start_site, tmp_path):
         run_idle(site, "raw", listen=OWN + 1 + len(versions), mode="tcp")
         wait_for("a reload", lambda: is_open(host, OWN + 1 + len(versions)))
         answers = [check(host, HTTP), check(host, HTTPS, tls=tls), check(host, OWN)]
-        assert answers == ["one http", "one https", "one forged"]
+        assert answers == ["one http", "one https", "one http"]
         assert 'proxy="web_http"' in check(host, site.instances("ingress")[0].ports["metrics"], path="/metrics")
         log = site.run("service", "exec", "ingress", "--", "cat", "stderr")
         assert not re.findall(r"\[(?:WARNING|ALERT)\].*(?:config|parsing).*", log)
     print("HAProxy versions:", *versions)
     assert len(set(versions)) == 4
+
+    with pytest.raises(RuntimeError, match="accepted: IP addresses"):
+        site.upgrade("ingress", trusted_proxies=["balancer"])
+    site.follow(PAGE, "Behind a load balancer", {"10.0.0.5": site.network.client})
+    assert [check(host, HTTP), check(host, OWN)] == ["one forged"] * 2

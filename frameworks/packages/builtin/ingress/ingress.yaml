@@ -5,6 +5,9 @@ ${{ fail("settings." ~ key ~ " is unknown; accepted: connect_timeout, timeout, t
 ${{ fail("settings.keepalive must be on or off") }}
 {% endif %}
 {% endfor %}
+{% for proxy in trusted_proxies if proxy | lower | trim("0123456789abcdef.:/") %}
+${{ fail("trusted_proxies has " ~ proxy ~ "; accepted: IP addresses, and networks such as 10.0.0.0/24") }}
+{% endfor %}
 {% set cpu_limit = [2, 2 * cpus] | max %}
 id: ${{ name }}
 instances: per-agent
@@ -73,6 +76,9 @@ files:
       --set=listen_ports={{port.http}}-{{port.http}}
 {% endif %}
       --set=unlabelled=off
+{% if trusted_proxies %}
+      --set=trusted_proxies=${{ trusted_proxies | join(",") }}
+{% endif %}
 {% for key, value in settings | items %}
       --set=${{ key }}=${{ value }}
 {% endfor %}

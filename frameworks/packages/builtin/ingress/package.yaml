@@ -4,6 +4,7 @@ options:
   masters: {type: list, description: addresses of the masters as the agents reach them}
   credential: {type: string, description: "secret, as ROLE/NAME, with a token that may list the services to serve"}
   certificate: {type: string, default: "", description: "secret with a PEM certificate chain and its key, which enables HTTPS"}
+  trusted_proxies: {type: list, default: [], description: addresses or networks of load balancers whose forwarding headers are kept}
   http_port: {type: integer, default: 31980, min: 1, max: 65535, description: port for HTTP requests by host name}
   https_port: {type: integer, default: 31981, min: 1, max: 65535, description: port for HTTPS requests by host name}
   health_port: {type: integer, default: 31982, min: 1, max: 65535, description: "port of GET /ready, for a load balancer"}

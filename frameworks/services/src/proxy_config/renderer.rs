@@ -6,8 +6,9 @@
 //! check passes but the reload fails, the services with new listen addresses are quarantined, because the check does
 //! not bind addresses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ pub struct Renderer {
     workers: Option<Workers>,
     /// The configuration that the proxy is believed to run.
     loaded: String,
+    /// The listeners of a reload that seemed to fail. A slow proxy may have bound them afterwards.
+    unconfirmed_listeners: BTreeSet<SocketAddr>,
     has_reloaded: bool,
     needs_reload: bool,
     /// The labels from which `loaded` was generated, by service id.
@@ -84,6 +87,7 @@ impl Renderer {
             template,
             output,
             workers,
+            unconfirmed_listeners: BTreeSet::new(),
             has_reloaded: false,
             needs_reload: false,
             accepted: BTreeMap::new(),
@@ -126,6 +130,9 @@ impl Renderer {
         self.reload_or_quarantine(directory, &mut quarantined_ids, &rendered)
             .await?;
         self.accept_labels(directory, &quarantined_ids);
+        if self.quarantined.is_empty() {
+            self.unconfirmed_listeners.clear();
+        }
         Ok(installed)
     }
 
@@ -170,6 +177,8 @@ impl Renderer {
         let Err(error) = self.reload(rendered).await else {
             return Ok(());
         };
+        self.unconfirmed_listeners
+            .extend(rendered.listeners.iter().map(|(_, address)| *address));
         let new = rendered
             .listeners
             .iter()
@@ -217,7 +226,11 @@ impl Renderer {
             Labels(service["labels"], service["claimed"]) = self.accepted_labels(id);
         }
         let installed = std::fs::read_to_string(&self.output.path).unwrap_or_default();
-        let is_held_by_proxy = |address| listener::is_in(&installed, address) || listener::is_in(&self.loaded, address);
+        let is_held_by_proxy = |address| {
+            listener::is_in(&installed, address)
+                || listener::is_in(&self.loaded, address)
+                || self.unconfirmed_listeners.contains(&address)
+        };
         let (probes, mut awaits_listener) = (self.template.probes_listeners(), false);
         let mut probe = |address| match probes.then(|| listener::probe(address)) {
             Some(Err(error)) if error.kind() != ErrorKind::AddrInUse || !is_held_by_proxy(address) => {

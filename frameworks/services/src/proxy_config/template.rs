@@ -5,6 +5,7 @@
 //! | `services` | the services by id, each with `id`, `labels`, `ports` (names) and `instances`, which have `index`, `task_id`, `agent_id`, `host`, `address`, `ports` (numbers by name), `version`, `state`, `ready` |
 //! | `service.proxy[port]` | the granted `listen`, `hosts` and `mode`; see [`claims`](super::claims) |
 //! | `index` | the change index of the service discovery data |
+//! | `forwarding_headers` | the names of the headers in which a proxy describes the original request |
 //! | `params.NAME` | a parameter from the operator |
 //! | `endpoint(instance, "http")` | address and port, `10.0.0.1:31000` or `[fd00::1]:31000` |
 //! | `TEXT is listen` | true for exactly `PORT` or `ADDRESS:PORT` |
@@ -30,6 +31,20 @@ use super::listener;
 pub const BUILT_IN: [(&str, &str); 2] = [
     ("haproxy", include_str!("../../templates/haproxy.cfg")),
     ("nginx", include_str!("../../templates/nginx.conf")),
+];
+
+/// Applications trust these headers to come from a proxy, so a client must not be able to set them.
+const FORWARDING_HEADERS: [&str; 10] = [
+    "Forwarded",
+    "X-Forwarded-For",
+    "X-Forwarded-Host",
+    "X-Forwarded-Port",
+    "X-Forwarded-Prefix",
+    "X-Forwarded-Proto",
+    "X-Forwarded-Scheme",
+    "X-Forwarded-Ssl",
+    "X-Real-IP",
+    "True-Client-IP",
 ];
 
 /// A template and its parameters.
@@ -182,7 +197,8 @@ impl Template {
         environment.add_function("endpoint", endpoint);
         let template = environment.template_from_named_str(&self.name, &self.source)?;
         let services = Value::from(Serde(services));
-        template.render(context! { services, index, params => &self.params })
+        let forwarding_headers = Value::from(Serde(FORWARDING_HEADERS));
+        template.render(context! { services, index, forwarding_headers, params => &self.params })
     }
 }
 

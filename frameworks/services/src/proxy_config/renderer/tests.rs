@@ -1,6 +1,6 @@
 //! Tests of bad labels against the real nginx and HAProxy.
 
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command};
 
@@ -98,6 +98,10 @@ fn instance(name: &'static str) -> u16 {
 }
 
 async fn get(port: u16, host: &str) -> String {
+    get_with_headers(port, &format!("Host: {host}\r\n")).await
+}
+
+async fn get_with_headers(port: u16, headers: &str) -> String {
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut stream = loop {
         match TcpStream::connect(("127.0.0.1", port)) {
@@ -106,7 +110,7 @@ async fn get(port: u16, host: &str) -> String {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     };
-    write!(stream, "GET / HTTP/1.0\r\nHost: {host}\r\n\r\n").unwrap();
+    write!(stream, "GET / HTTP/1.0\r\n{headers}\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     answer
@@ -221,4 +225,89 @@ async fn a_listener_that_fails_the_reload_is_left_out() {
         "{text}"
     );
     assert!(bench.warnings() == ["b"] && bench.renderer.wants_retry());
+}
+
+#[tokio::test]
+async fn a_listener_that_a_slow_reload_has_bound_is_not_in_use() {
+    let reload = "! grep -q late_http_listener $FILE";
+    let Some(mut bench) = Bench::new("haproxy", &[("http", "off")], Some(reload)) else {
+        return;
+    };
+    let mut services = json!({"a": service(1, "listen", &format!("127.0.0.1:{}", bound().1), 1)});
+    bench.update(&services).await;
+    let address = format!("127.0.0.2:{}", bound().1);
+    services["late"] = service(2, "listen", &address, 2);
+    assert!(!bench.update(&services).await.contains(&address));
+
+    let _held_by_proxy = TcpListener::bind(&address).unwrap();
+    bench.renderer.output.reload = None;
+    bench.renderer.quarantined.get_mut("late").unwrap().retry_at = Instant::now();
+    assert!(bench.update(&services).await.contains(&address));
+    assert!(bench.warnings().is_empty());
+}
+
+/// Starts an instance that answers with the head of the request.
+fn echoing_instance() -> u16 {
+    let (listener, port) = bound();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map_while(Result::ok) {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
+            let _ = write!(
+                stream,
+                "HTTP/1.0 200 OK\r\nContent-Length: {}\r\n\r\n{head}",
+                head.len()
+            );
+        }
+    });
+    port
+}
+
+/// Returns the forwarding headers that reach an echoing instance, sorted and in lower case.
+async fn forwarded(port: u16, headers: &str) -> String {
+    let answer = get_with_headers(port, &format!("Host: a.test\r\n{headers}"))
+        .await
+        .to_lowercase();
+    let mut lines = Vec::from_iter(
+        answer
+            .lines()
+            .filter(|line| line.starts_with("x-") || line.starts_with("forwarded")),
+    );
+    lines.sort_unstable();
+    lines.join("; ")
+}
+
+#[tokio::test]
+async fn only_listed_proxies_can_set_forwarding_headers() {
+    let sent = "Forwarded: for=192.0.2.7\r\nX-Forwarded-For: 192.0.2.6, 192.0.2.7\r\nX-Forwarded-Proto: https\r\n\
+                X-Real-IP: 192.0.2.7\r\n";
+    let overwritten = "x-forwarded-for: 127.0.0.1; x-forwarded-proto: http";
+    let kept = "forwarded: for=192.0.2.7; x-forwarded-for: 192.0.2.6, 192.0.2.7, 127.0.0.1; x-forwarded-proto: https; \
+                x-real-ip: 192.0.2.7";
+    let instance = echoing_instance();
+    for (name, _) in BUILT_IN {
+        for (trusted, expected) in [
+            ("", overwritten),
+            ("192.0.2.0/24", overwritten),
+            ("fd00::1,127.0.0.0/8", kept),
+        ] {
+            let [shared, own] = [bound(), bound()].map(|(_, port)| port);
+            let http = format!("127.0.0.1:{shared}");
+            let params = [("http", http.as_str()), ("probe", "off"), ("trusted_proxies", trusted)];
+            let Some(mut bench) = Bench::new(name, &params, None) else {
+                continue;
+            };
+            let services = json!({
+                "a": service(1, "host", "a.test", instance),
+                "b": service(2, "listen", &format!("127.0.0.1:{own}"), instance),
+            });
+            bench.update(&services).await;
+            let run = format!("exec {}", bench.run);
+            let _proxy = Running(Command::new("sh").args(["-c", &run]).spawn().unwrap());
+            for port in [shared, own] {
+                assert_eq!(forwarded(port, sent).await, expected, "{name}, {trusted}");
+                assert_eq!(forwarded(port, "").await, overwritten, "{name}, {trusted}");
+            }
+        }
+    }
 }
