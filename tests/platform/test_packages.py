@@ -366,7 +366,8 @@ def test_backups_in_a_directory(start_site, store):
     (location / third / "manifest.json").write_text("{")
     fails(5, f"has the later backup {third}", "copy", "restore", "--from=backups")
     site.run("package", "run", "copy", "backup", "--to", location, "--keep=1")
-    fails(5, "backups of 2 installations", "copy", "restore", "--from=backups")
+    fails(0, "of `copy`, finished at", "copy", "restore", "--from=backups")
+    fails(5, f"has the later backup {third}", "copy", "restore", "--from=backups", "--installation=store")
     assert site.run("package", "run", "copy", "restore", "--from", location, "--backup", second) == "0\n1 1\n"
     assert shell(site, "copy", "sha256sum data/file") == sums
     manifest = location / second / "manifest.json"
@@ -383,6 +384,10 @@ def test_backups_in_a_directory(start_site, store):
     site.install(store, "--name=copy")
     site.run("package", "run", "copy", "backup", "--to", location, "--keep=1")
     assert backup_ids(site, location)[:-1] == before
+    predecessor = before[-2]
+    fails(0, f"--installation {predecessor} selects it", "copy", "restore", "--from=backups")
+    fails(0, f"up to the `log` {before[-1]}", "copy", "restore", "--from=backups", "--installation", predecessor)
+    assert shell(site, "copy", "sha256sum data/file") == sums
 
     shell(site, "store", "rm mark", where=0)
     process = start(site, "run", "store", "backup", "--to=lost", "--set=then=touch mark && sleep 10000")
@@ -408,8 +413,7 @@ def test_schedules_and_a_restore_from_s3_on_another_cluster(start_site, store):
     often = ["--schedule=*/5 * * * * *", "--credential=data/backup-token", program, "--attribute=hostname=a2"]
     backup(2, "add --credential", "--to", site.shared, often[0])
     backup(2, "would be in the job's sandbox", "--to=backups", *often)
-    site.env["TOKEN"] = site.operator("access", "add", "backups", "--role", ROLE).strip()
-    site.run("secret", "put", "data/backup-token", stdin=site.env["TOKEN"])
+    site.run("secret", "put", "data/backup-token", stdin=site.operator("access", "add", "backups", "--role", ROLE))
     backup(0, "tries it now", "--to", site.shared, "--keep=1", *often)
     wait_for("a backup in the directory", lambda: backup_ids(site, site.shared))
     backup(0, "replaced the schedule", "--to=/tmp", *often)

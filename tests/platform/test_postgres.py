@@ -222,7 +222,8 @@ def test_a_restore_from_a_shared_location_uses_its_own_wal(start_cluster):
 
     # A restore does not bring back an old password.
     dev.env["PASSWORD"] = "second"
-    dev.follow(PAGE, "Users")
+    dev.run("secret", "put", "data/shop-password", stdin="second")
+    dev.run("service", "wait", "postgres")
     assert as_shop("select count(*) from orders") == "2"
     printed = restore("--backup", base)
     assert "warning: this leaves out" in printed

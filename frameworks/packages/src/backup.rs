@@ -1,6 +1,6 @@
 //! The manifest of a backup, and the choice of backups to restore and to delete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_units::format_timestamp;
@@ -57,6 +57,23 @@ pub struct SavedFile {
     pub sha256: String,
 }
 
+/// The backup that a user asks for.
+#[derive(Clone, Copy, Debug)]
+pub enum Choice<'a> {
+    /// The latest one of the target installation, or else of the only other one.
+    Latest,
+    /// The latest one of the installation that has this name, or that wrote the backup with this id.
+    Installation(&'a str),
+    Backup(&'a str),
+}
+
+impl Origin {
+    /// Returns true for the same installation, also if it was installed again or on another cluster.
+    pub fn has_name_of(&self, other: &Self) -> bool {
+        self.package == other.package && self.installation == other.installation && self.role == other.role
+    }
+}
+
 impl Manifest {
     /// Parses the manifest in the directory of the backup `id`.
     pub fn parse(id: &str, bytes: &[u8]) -> Result<Self, String> {
@@ -111,27 +128,69 @@ pub fn is_file_name(name: &str) -> bool {
         && !name.to_ascii_lowercase().starts_with(MANIFEST_FILE)
 }
 
-/// Chooses the backup to restore into an installation of `package`: that with this id, or else the latest full one.
-/// `all` is sorted by id. The error completes a sentence about the location.
-pub fn select<'a>(all: &'a [Manifest], package: &str, id: Option<&str>) -> Result<&'a Manifest, String> {
-    let candidates = all.iter().filter(|backup| match id {
-        Some(id) => backup.id == id,
-        None => backup.action == FULL_ACTION,
+/// Chooses the backup to restore into `target`. `all` is sorted by id. The error completes a sentence about the location.
+pub fn select<'a>(all: &'a [Manifest], target: &Origin, choice: Choice<'_>) -> Result<&'a Manifest, String> {
+    let mut candidates = latest_of_each_installation(all);
+    match choice {
+        Choice::Latest => {}
+        Choice::Installation(word) => {
+            let writer = all.iter().find(|backup| backup.id == word).map(|backup| &backup.origin);
+            candidates.retain(|backup| backup.origin.installation == word || Some(&backup.origin) == writer);
+        }
+        Choice::Backup(id) => candidates = all.iter().filter(|backup| backup.id == id).collect(),
+    }
+    prefer(&mut candidates, |origin| origin.package == target.package);
+    prefer(&mut candidates, |origin| origin.has_name_of(target));
+    prefer(&mut candidates, |origin| {
+        origin.has_name_of(target) && origin.cluster == target.cluster
     });
-    let (own, foreign): (Vec<_>, Vec<_>) = candidates.partition(|backup| backup.origin.package == package);
-    let origins: BTreeSet<&Origin> = own.iter().map(|backup| &backup.origin).collect();
-    match (own.last(), foreign.last(), id) {
-        (Some(_), ..) if origins.len() > 1 => Err(format!(
-            "has backups of {} installations of {package}; choose one with --backup ID",
-            origins.len()
-        )),
-        (Some(latest), ..) => Ok(latest),
-        (None, Some(other), _) => Err(format!(
+
+    let latest = *candidates.last().ok_or_else(|| match choice {
+        Choice::Latest => "has no complete backup".to_owned(),
+        Choice::Installation(word) => format!("has no complete backup of the installation `{word}`"),
+        Choice::Backup(id) => format!("has no complete backup `{id}`"),
+    })?;
+    let package = &target.package;
+    if latest.origin.package != *package {
+        return Err(format!(
             "has the backup {} of the package {}, not of {package}",
-            other.id, other.origin.package
-        )),
-        (None, None, Some(id)) => Err(format!("has no complete backup `{id}`")),
-        (None, None, None) => Err("has no complete backup".to_owned()),
+            latest.id, latest.origin.package
+        ));
+    }
+
+    let is_predecessor =
+        |origin: &Origin| origin.has_name_of(&latest.origin) && origin.cluster == latest.origin.cluster;
+    if candidates.iter().all(|backup| is_predecessor(&backup.origin)) {
+        return Ok(latest);
+    }
+    let flags = candidates.iter().map(|Manifest { id, origin, .. }| {
+        format!(
+            "--installation {id} for `{}` of the role {}",
+            origin.installation, origin.role
+        )
+    });
+    Err(format!(
+        "has backups of {} installations of {package}; add {}",
+        candidates.len(),
+        Vec::from_iter(flags).join(", or ")
+    ))
+}
+
+/// Returns the latest full backup of each installation. `all` and the result are sorted by id.
+pub fn latest_of_each_installation(all: &[Manifest]) -> Vec<&Manifest> {
+    let mut by_origin = BTreeMap::new();
+    for backup in all.iter().filter(|backup| backup.action == FULL_ACTION) {
+        by_origin.insert(&backup.origin, backup);
+    }
+    let mut latest = Vec::from_iter(by_origin.into_values());
+    latest.sort_by(|left, right| left.id.cmp(&right.id));
+    latest
+}
+
+/// Keeps only the candidates that meet a condition, unless none does.
+fn prefer(candidates: &mut Vec<&Manifest>, condition: impl Fn(&Origin) -> bool) {
+    if candidates.iter().any(|backup| condition(&backup.origin)) {
+        candidates.retain(|backup| condition(&backup.origin));
     }
 }
 

@@ -79,7 +79,8 @@ refuse_user_data() {
   while IFS= read -r database; do
     # Objects that initdb has created have lower ids.
     count=$(PGDATABASE=$database sql "select count(*) from (select oid from pg_class union all select oid from pg_proc
-      union all select oid from pg_roles union all select oid from pg_largeobject_metadata) as objects where oid >= 16384")
+      union all select oid from pg_roles where rolname <> all (string_to_array('${DATABASE_USERS:-}', ' '))
+      union all select oid from pg_largeobject_metadata) as objects where oid >= 16384")
     ((count == 0)) || die "the database $database has user data; to replace all databases, add --set overwrite=true"
   done <<<"$databases"
 }

@@ -217,20 +217,42 @@ fn backups(words: &str) -> Vec<Manifest> {
 }
 
 #[test]
-fn the_latest_full_backup_of_the_only_installation_is_selected() {
-    let select = |words, package, id| backup::select(&backups(words), package, id).map(|found| found.id.clone());
-    assert_eq!(select("1:backup 2:backup 3:log", "app", None).unwrap(), "2");
-    assert_eq!(select("1:backup 2:backup:other", "app", Some("1")).unwrap(), "1");
-    assert_fails(
-        select("1:backup 2:backup:other", "app", None),
-        "choose one with --backup",
-    );
-    assert_fails(
-        select("1:backup", "other", Some("1")),
-        "of the package app, not of other",
-    );
-    assert_fails(select("1:backup", "app", Some("2")), "no complete backup `2`");
-    assert_fails(select("1:log", "app", None), "no complete backup");
+fn a_restore_prefers_the_backups_of_its_own_installation() {
+    use backup::Choice::{Backup, Installation, Latest};
+
+    let mut all = backups("0:backup 1:log 2:backup 3:backup 4:log 5:backup:other 6:backup");
+    for predecessor in &mut all[..2] {
+        predecessor.origin.installed_ms = Some(1);
+    }
+    all[6].origin.installation = "staging".to_owned();
+    let select = |all: &[Manifest], target: &backup::Origin, choice: backup::Choice<'_>| {
+        backup::select(all, target, choice).map(|found| found.id.clone())
+    };
+
+    let mut target = all[3].origin.clone();
+    for (choice, id) in [
+        (Latest, "3"),
+        (Backup("2"), "2"),
+        (Installation("staging"), "6"),
+        (Installation("1"), "0"),
+        (Installation("5"), "5"),
+    ] {
+        assert_eq!(select(&all, &target, choice).unwrap(), id);
+    }
+    assert_fails(select(&all, &target, Backup("7")), "no complete backup `7`");
+    assert_fails(select(&all, &target, Installation("x")), "of the installation `x`");
+    assert_fails(select(&all[1..2], &target, Latest), "no complete backup");
+
+    target.cluster = "new".to_owned();
+    assert_eq!(select(&all[5..], &target, Latest).unwrap(), "5");
+    assert_fails(select(&all, &target, Latest), "or --installation 5 for");
+
+    target.installation = "copy".to_owned();
+    assert_eq!(select(&all[..5], &target, Latest).unwrap(), "3");
+    assert_fails(select(&all[5..], &target, Latest), "--installation 6 for `staging`");
+
+    target.package = "other".to_owned();
+    assert_fails(select(&all, &target, Backup("2")), "of the package app, not of other");
 }
 
 /// A week of logs that are archived every minute, of which a restore loads one day.

@@ -101,6 +101,26 @@ pub(super) async fn verify_files(
     Ok(())
 }
 
+/// Warns if the installation has newer backups or archived logs than a restore loads.
+pub(super) fn warn_of_unused_backups(sources: &Sources<'_>, steps: &[Step]) {
+    let loads = steps.iter().filter_map(|step| step.operation.command()?.load.as_ref());
+    let loaded = loads.filter_map(|load| sources.backup(load).ok());
+    let Some(last_loaded) = loaded.map(|backup| &backup.id).max() else {
+        return;
+    };
+    let unused = Vec::from_iter(sources.backups.iter().filter(|backup| backup.id > *last_loaded));
+    if let Some(newest) = unused.last() {
+        eprintln!(
+            "warning: this leaves out what was saved after {last_loaded}: {} of the installation's backups, up to the \
+             `{}` {}, finished at {}",
+            unused.len(),
+            newest.action,
+            newest.id,
+            newest.finished
+        );
+    }
+}
+
 /// The instances that a command will run in, if earlier steps cannot change them.
 fn known_indices(command: &Command, installation: Option<&Installation>) -> Option<Vec<u32>> {
     match &command.instances {

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use proffer_proto::permissions::shell_word;
 use proffer_proto::secrets;
 use proffer_task_spec::volumes::{Mode, VolumeSource, VolumeSpec};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::RunArgs;
 use crate::commands::job::{self, TaskFlags};
@@ -29,6 +30,9 @@ const INHERITED: [&str; 7] = [
     "AWS_VIRTUAL_HOSTED_STYLE_REQUEST",
 ];
 const S3_CREDENTIALS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+const CA_VARIABLE: &str = "AWS_CA_BUNDLE";
+/// The job's copy of the file that [`CA_VARIABLE`] names.
+const CA_FILE: &str = "ca-bundle.pem";
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Schedule")]
@@ -39,7 +43,7 @@ pub(super) struct ScheduleArgs {
     /// Time zone of the schedule, such as Europe/Berlin; UTC by default.
     #[arg(long, value_name = "NAME", requires = "schedule")]
     time_zone: Option<String>,
-    /// Secret with the token that the job runs the action with.
+    /// Secret with the token that the job runs the action with; by default backup-token of the installation's role.
     #[arg(long, value_name = "ROLE/SECRET", requires = "schedule")]
     credential: Option<String>,
     /// Environment variable of the job; can be repeated.
@@ -68,12 +72,55 @@ impl ScheduleArgs {
         self.env.iter().chain(&self.secret).any(|(name, _)| name == variable)
     }
 
+    /// Returns the name of the secret with the job's token, if the job needs one.
+    async fn token_secret(&self, cluster: &ClusterArgs, role: &str) -> Result<Option<String>, Failure> {
+        let caller = cluster.whoami().await?;
+        let needs_token = caller.closed || caller.name.is_some();
+        if self.credential.is_some() || !needs_token {
+            return Ok(self.credential.clone());
+        }
+        let secret = format!("{role}/backup-token");
+        if !is_missing(cluster, &secret).await {
+            return Ok(Some(secret));
+        }
+        let words = role
+            .split(|c: char| !c.is_ascii_alphanumeric())
+            .filter(|word| !word.is_empty());
+        let principal = Vec::from_iter(words.chain(["backups"])).join("-");
+        Err(Failure::usage(format!(
+            "the job needs a token; an administrator gives the role one with `proffer access add {principal} --role {} \
+             | proffer secret put {}`. For a token in another secret, add --credential ROLE/SECRET",
+            shell_word(role),
+            shell_word(&secret)
+        )))
+    }
+
+    /// Returns the job's copy of the certificates that this command trusts for S3, as an entry of `files`.
+    fn ca_file(&self, location: Option<&str>) -> Result<Option<Value>, Failure> {
+        let path = PathBuf::from(std::env::var_os(CA_VARIABLE).unwrap_or_default());
+        if path.as_os_str().is_empty() || !location.is_some_and(is_bucket) || self.sets(CA_VARIABLE) {
+            return Ok(None);
+        }
+        let pem = std::fs::read(&path)
+            .map_err(|error| Failure::usage(format!("failed to read {CA_VARIABLE}, {}: {error}", path.display())))?;
+        // The file may also have a private key, which must stay out of the specification.
+        let pem = String::from_utf8_lossy(&pem);
+        let blocks = pem.split_inclusive("-----END CERTIFICATE-----");
+        let certificates = blocks.filter_map(|block| block.get(block.rfind("-----BEGIN CERTIFICATE-----")?..));
+        let content = Vec::from_iter(certificates).join("\n") + "\n";
+        Ok(Some(json!({"path": CA_FILE, "content": content})))
+    }
+
     /// The variables, secrets and placement of the job.
-    fn task_flags(&self, cluster: &ClusterArgs, location: Option<&str>) -> Result<TaskFlags, Failure> {
-        let credential = self
-            .credential
-            .iter()
-            .map(|secret| ("PROFFER_CREDENTIAL".to_owned(), secret.clone()));
+    fn task_flags(
+        &self,
+        cluster: &ClusterArgs,
+        location: Option<&str>,
+        token_secret: Option<String>,
+    ) -> Result<TaskFlags, Failure> {
+        let credential = token_secret
+            .into_iter()
+            .map(|secret| ("PROFFER_CREDENTIAL".to_owned(), secret));
         let mut flags = TaskFlags {
             env: vec![("PROFFER_MASTER".to_owned(), cluster.master.addresses().join(","))],
             secret: credential.chain(self.secret.iter().cloned()).collect(),
@@ -112,14 +159,14 @@ impl ScheduleArgs {
 }
 
 pub(super) async fn submit(scheduler: &SchedulerArgs, args: &RunArgs, role: &str) -> Result<(), Failure> {
-    let (cluster, options) = (&scheduler.cluster, &args.schedule);
-    let caller = cluster.whoami().await?;
-    if options.credential.is_none() && (caller.closed || caller.name.is_some()) {
-        return Err(Failure::usage(
-            "the job needs a token; store one with `proffer secret put ROLE/SECRET`, and add --credential ROLE/SECRET",
-        ));
+    let cluster = &scheduler.cluster;
+    let options = &args.schedule;
+    let location = args.to.as_deref().or(args.from.as_deref());
+    let mut flags = options.task_flags(cluster, location, options.token_secret(cluster, role).await?)?;
+    let ca_file = options.ca_file(location)?;
+    if ca_file.is_some() {
+        flags.env.push((CA_VARIABLE.to_owned(), CA_FILE.to_owned()));
     }
-    let flags = options.task_flags(cluster, args.to.as_deref().or(args.from.as_deref()))?;
     check_secrets(cluster, &flags).await?;
     let name = job_name(&args.name, &args.action);
     let fields = json!({
@@ -127,6 +174,7 @@ pub(super) async fn submit(scheduler: &SchedulerArgs, args: &RunArgs, role: &str
         "role": role,
         "user": options.user,
         "schedule": {"cron": options.schedule, "time_zone": options.time_zone.as_deref().unwrap_or("UTC")},
+        "files": Value::from_iter(ca_file),
         "argv": command_line(scheduler, args, role)?,
     });
     // The grace period leaves time for the steps that clean up. The largest parts of an upload need 1 GiB.
@@ -183,6 +231,7 @@ fn command_line(scheduler: &SchedulerArgs, args: &RunArgs, role: &str) -> Result
         ("framework", Some(scheduler.framework.clone())),
         ("to", args.to.as_ref().map(location)),
         ("from", args.from.as_ref().map(location)),
+        ("installation", args.installation.clone()),
         ("backup", args.backup.clone()),
         ("keep", args.keep.map(|keep| keep.to_string())),
     ];

@@ -19,16 +19,16 @@ pub(crate) fn is_bucket(location: &str) -> bool {
 }
 
 impl Location {
-    /// Checks the text. It neither creates nor reads anything.
-    pub(crate) fn open(text: &str) -> Result<Self, Failure> {
-        let store = match is_bucket(text) {
-            true => bucket(text)?,
-            false if text.is_empty() || text.contains("://") => {
-                return Err(Failure::usage(format!(
-                    "the location {text:?} is invalid; accepted: a directory, or {BUCKET_SCHEME}BUCKET/PREFIX"
-                )));
-            }
-            false => Box::new(Directory(text.into())),
+    /// Checks the text. It neither creates nor reads anything. `expected_bytes` estimates the largest file to write.
+    pub(crate) fn open(text: &str, expected_bytes: u64) -> Result<Self, Failure> {
+        let store = if is_bucket(text) {
+            bucket(text, expected_bytes)?
+        } else if text.is_empty() || text.contains("://") {
+            return Err(Failure::usage(format!(
+                "the location {text:?} is invalid; accepted: a directory, or {BUCKET_SCHEME}BUCKET/PREFIX"
+            )));
+        } else {
+            Box::new(Directory(text.into()))
         };
         let text = text.to_owned();
         Ok(Self { text, store })
@@ -52,12 +52,12 @@ impl fmt::Display for Location {
 }
 
 #[cfg(feature = "s3")]
-fn bucket(text: &str) -> Result<Box<dyn Store>, Failure> {
-    Ok(Box::new(super::bucket::Bucket::open(text)?))
+fn bucket(text: &str, expected_bytes: u64) -> Result<Box<dyn Store>, Failure> {
+    Ok(Box::new(super::bucket::Bucket::open(text, expected_bytes)?))
 }
 
 #[cfg(not(feature = "s3"))]
-fn bucket(text: &str) -> Result<Box<dyn Store>, Failure> {
+fn bucket(text: &str, _expected_bytes: u64) -> Result<Box<dyn Store>, Failure> {
     Err(Failure::unsupported(format!(
         "cannot use {text}: this program was built without the feature s3; use a directory"
     )))

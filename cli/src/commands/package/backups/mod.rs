@@ -87,7 +87,7 @@ columns!(row: BackupRow {
 } optional ["CLUSTER", "INSTALLED", "PACKAGE", "ROLE"]);
 
 pub(super) async fn list(args: &BackupsArgs) -> Result<(), Failure> {
-    let catalog = Catalog::read(&Location::open(&args.location)?, |_| false).await?;
+    let catalog = Catalog::read(&Location::open(&args.location, 0)?, |_| false).await?;
     let row = |manifest: Manifest| BackupRow {
         bytes: manifest
             .files
