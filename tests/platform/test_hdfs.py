@@ -277,6 +277,27 @@ def lose_namenode(site):
         site.run("service", "replace", f"{DATANODE}.{index}", "--destroy-volumes")
 
 
+def test_a_rolling_restart_with_the_default_block_size(start_site):
+    site = start_site(agents=3)
+    settings = {key: value for key, value in SHORT_TIMEOUTS.items() if key != "dfs.blocksize"}
+    site.install("hdfs", **small(settings=settings, secondary=False))
+    before = tasks(site)
+
+    with Client(site) as call:
+        with call.writer("/files") as writer:
+            writer.progress("the start", 3)
+            assert {status["blockSize"] for status in tree(active(site), "/files/").values()} == {128 << 20}
+            site.run("service", "restart", DATANODE)
+
+            def is_done_or_explained():
+                return tasks(site).isdisjoint(before) or "pause the writers" in explain(site, DATANODE)
+
+            wait_for("the restart, or its remedy", is_done_or_explained, interval=5)
+        wait_for("the restart", lambda: tasks(site).isdisjoint(before))
+        site.run("package", "run", "hdfs", "wait")
+        assert call.lost("/files", writer.acknowledged) == []
+
+
 def test_a_single_namenode(start_site):
     site = start_site(agents=4)
     site.install("hdfs", **small(settings=SHORT_TIMEOUTS | CHECKPOINTS))

@@ -64,7 +64,17 @@ gate() {
     *) low=$(sleep 4 && namenode FSNamesystemState LowRedundancyBlocks) ;;
     esac
     pending=$(namenode FSNamesystemState PendingReconstructionBlocks)
-    [ $((low + pending)) = 0 ] || fail "under-replicated blocks: $((low + pending))"
+    [ $((low + pending)) = 0 ] || fail "under-replicated blocks: $((low + pending))$(echo "$nodes" | explain_reservations)"
+}
+
+# The NameNode reserves a whole block for each copy to a DataNode, also for one that failed. Reads LiveNodes.
+explain_reservations() {
+    tr '}' '\n' | sed -nE 's/.*,remaining:([0-9]+),.*blockScheduled:([0-9]+).*/\1 \2/p' | while read -r remaining scheduled; do
+        if [ "$scheduled" -gt 1 ] && [ $(((scheduled + 1) * $(numfmt --from=iec "$BLOCK_SIZE"))) -gt "$remaining" ]; then
+            echo "; $scheduled reserved blocks fill a DataNode, so new blocks lack a replica: pause the writers, or wait 20 minutes"
+            break
+        fi
+    done
 }
 
 # Waits until other DataNodes have this one's blocks.
