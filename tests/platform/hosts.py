@@ -103,6 +103,7 @@ class Site(Cluster):
             "runtime-dir": self._home(host) / "run",
             "cgroup-root": f"{self._cgroups}-{host}",
             "image-dir": self.image_dir,
+            "cni-config-dir": self._home(host) / "cni",
             "host-volumes": self.shared,
             "writable": self.shared,
         }
