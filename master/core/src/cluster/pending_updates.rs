@@ -87,17 +87,17 @@ impl PendingUpdate {
 
 impl PendingUpdates {
     fn remove(&mut self, key: &UpdateKey) -> Option<PendingUpdate> {
-        self.unschedule(key);
-        self.updates.remove(key)
+        let (key, update) = self.updates.remove_entry(key)?;
+        self.unschedule(&(update.retry_at, key), update.window_bytes());
+        Some(update)
     }
 
     /// Takes an update out of `retries` and `waiting`.
-    fn unschedule(&mut self, key: &UpdateKey) {
-        let Some(update) = self.updates.get(key) else { return };
-        let position = (update.retry_at, key.clone());
-        self.waiting.remove(&position);
-        if self.retries.remove(&position) {
-            self.bytes_in_flight -= update.window_bytes();
+    fn unschedule(&mut self, position: &(Timestamp, UpdateKey), window_bytes: usize) {
+        if self.retries.remove(position) {
+            self.bytes_in_flight -= window_bytes;
+        } else {
+            self.waiting.remove(position);
         }
     }
 
@@ -143,6 +143,13 @@ pub(crate) fn forward(
 
 /// Sends a pending update on the current subscription, unless it must wait for room in the window.
 pub(crate) fn send(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, key: &UpdateKey) {
+    if let Some(pending) = cluster.pending_updates.get_mut(&slot)
+        && let Some(update) = pending.updates.get(key)
+    {
+        let window_bytes = update.window_bytes();
+        let position = (update.retry_at, key.clone());
+        pending.unschedule(&position, window_bytes);
+    }
     if admit(cluster, step, slot, key.clone())
         && let Some(update) = get(cluster, slot, key)
     {
@@ -150,15 +157,14 @@ pub(crate) fn send(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSl
     }
 }
 
-/// Returns true if an update may be sent now. It is then added to the framework's backlog, and its first retry is
-/// scheduled.
+/// Returns true if an unscheduled update may be sent now. It is then added to the framework's backlog, and its first
+/// retry is scheduled.
 fn admit(cluster: &mut Cluster, step: &Step<'_>, slot: FrameworkSlot, key: UpdateKey) -> bool {
     let allocation = &mut cluster.allocation;
     let is_connected = allocation.frameworks[slot].stream().is_some();
     let Some(pending) = cluster.pending_updates.get_mut(&slot).filter(|_| is_connected) else {
         return false;
     };
-    pending.unschedule(&key);
     let Some(update) = pending.updates.get_mut(&key) else {
         return false;
     };
