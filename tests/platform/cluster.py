@@ -74,9 +74,10 @@ class Cluster:
         resources: str | None = RESOURCES,
         flags: Sequence[str] = (),
         images: Sequence[Image] = (),
+        program: Path = PROFFER,
     ) -> None:
         """Starts the cluster. `flags` are further arguments of `proffer dev`. With `resources=None` it has its default."""
-        self._prepare(images)
+        self._prepare(images, program)
         self._log = self.directory / "dev.log"
         options = [f"--agents={agents}", f"--masters={masters}", "--listen=127.0.0.1:0"]
         options += [f"--resources={resources}"] if resources else []
@@ -97,7 +98,7 @@ class Cluster:
             self.stop()
             raise
 
-    def _prepare(self, images: Sequence[Image]) -> None:
+    def _prepare(self, images: Sequence[Image], program: Path = PROFFER) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="proffer-platform-", dir="/var/tmp"))
         self.directory.chmod(0o755)
         # A directory in which tasks may write, on every agent.
@@ -116,9 +117,9 @@ class Cluster:
         # A copy that tasks can run, wherever the clone is.
         self.program = self.directory / "proffer"
         try:
-            os.link(PROFFER, self.program)
+            os.link(program, self.program)
         except OSError:
-            shutil.copy(PROFFER, self.program)
+            shutil.copy(program, self.program)
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("PROFFER_", "AWS_"))}
         self.operator_env = inherited | {
             "PROFFER": str(self.program),
@@ -137,10 +138,18 @@ class Cluster:
         found = re.search(r"export PROFFER_MASTER=(\S+)\n", log)
         return found[1] if found else None
 
-    def stop(self) -> None:
-        """Stops the cluster and its tasks, and deletes its files."""
+    def pid(self, command: str) -> int:
+        """Returns the id of a process of the cluster, such as `master`."""
+        return self._child(command)
+
+    def terminate(self) -> None:
+        """Stops the cluster and its tasks."""
         self._process.terminate()
         self._process.wait(TIMEOUT)
+
+    def stop(self) -> None:
+        """Stops the cluster and its tasks, and deletes its files."""
+        self.terminate()
         mounts = (line.split()[1] for line in Path("/proc/mounts").read_text().splitlines())
         for mount in sorted((path for path in mounts if Path(path).is_relative_to(self.directory)), reverse=True):
             subprocess.run(["umount", "--lazy", mount], check=False)

@@ -6,6 +6,7 @@ from bench_jobs import compare
 
 @pytest.mark.short
 def test_both_systems_finish_their_tasks():
-    rates = compare(tasks=100, slots=8, runs=1)
-    assert rates["proffer"][0] > 0
-    assert rates["hyperqueue"][0] > 0
+    results = compare(tasks=100, slots=8, runs=1, waiting=10)
+    for system in ["proffer", "beside_waiting", "hyperqueue"]:
+        assert results["tasks_per_second"][system][0] > 0
+        assert results["cpu_ms"][system][0] > 0

@@ -187,11 +187,11 @@ async fn demand_is_declared_again_after_each_launch() {
 }
 
 #[tokio::test]
-async fn a_launch_beside_a_long_queue_sends_only_its_own_count() {
-    let steps = Vec::from_iter((0..100).map(|step| json!({ "name": format!("s{step}") })));
-    let waiting = json!({ "name": "waiting", "cpus": 8, "steps": steps });
-    let (mut master, _scheduler) = start(&[waiting, json!({ "name": "array", "array": "1-20" })]).await;
-    requested(&mut master, |options| options.len() == 101).await;
+async fn a_launch_beside_waiting_steps_sends_only_its_own_count() {
+    let mut jobs = Vec::from_iter((0..10).map(|number| json!({ "name": format!("waiting-{number}"), "cpus": 8 })));
+    jobs.push(json!({ "name": "array", "array": "1-20" }));
+    let (mut master, _scheduler) = start(&jobs).await;
+    requested(&mut master, |options| options.len() == 11).await;
     for launched in 1..=5 {
         master.offers(vec![offer("a", 1.0)]);
         let requests = master.call(call::Type::Request).await.request.unwrap().requests;
