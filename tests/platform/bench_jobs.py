@@ -1,7 +1,7 @@
 """Measures the rate and the CPU time of short tasks on one node, for batch jobs and for HyperQueue.
 
 Each system runs `true` many times, in the same number of slots, and keeps each task's output in two files. The time
-runs from the submission until the client knows that all tasks have succeeded. Proffer runs each in a container with
+runs from the submission until all tasks have succeeded. Proffer runs each in a container with
 the default isolation, and syncs its state to disk. HyperQueue does neither.
 
 The CPU time is that of all processes, including clients and tasks, but without kernel threads. For Proffer,
@@ -58,8 +58,6 @@ def cpu_seconds(root: int) -> float:
 
 
 def measure(tasks: int, work: Callable[[], object]) -> Figures:
-    # The files of earlier runs must not be written back during this one.
-    os.sync()
     cpu_before = cpu_seconds(os.getpid())
     started = time.monotonic()
     work()
@@ -110,7 +108,11 @@ def run_hyperqueue(tasks: int, slots: int, cleanup: ExitStack) -> Figures:
         job = Job(default_workdir=directory)
         for _ in range(tasks):
             job.program(["true"])
-        return measure(tasks, lambda: client.wait_for_jobs([client.submit(job)]))
+        submitted = time.time()
+        figures = measure(tasks, lambda: client.wait_for_jobs([client.submit(job)]))
+    # The client polls only once a second, so the time ends with the last task's files.
+    finished = max(path.stat().st_mtime for path in Path(directory).rglob("*.stdout"))
+    return figures | {"tasks_per_second": tasks / (finished - submitted)}
 
 
 def compare(
@@ -131,6 +133,8 @@ def compare(
             # With an odd number of runs, the peer goes first once more than Proffer.
             order.reverse()
             for name in order:
+                # The files of earlier runs must not be written back during this one.
+                os.sync()
                 for figure, value in systems[name](tasks, slots, cleanup).items():
                     results[figure][name].append(round(value, 2))
                     print(f"{name}: {figure} {value:.2f}", file=sys.stderr)
