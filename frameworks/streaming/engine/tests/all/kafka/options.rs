@@ -53,6 +53,17 @@ fn the_options_of_a_kafka_source_select_its_records() {
 }
 
 #[test]
+fn a_job_that_ends_commits_its_last_offsets() {
+    let kafka = with_records();
+    for group in ["a", "b", "c", "d"] {
+        let options = format!("format = 'csv', topic = 'in', end = 'latest', group = '{group}'");
+        let rows = read("n INT", &format!("{}, {options}", connection(&kafka)));
+        assert_eq!(rows.unwrap(), "1 2");
+        assert_eq!(wait("the offset", || kafka.broker.committed_offset(group, "in", 0)), 2);
+    }
+}
+
+#[test]
 fn a_job_commits_its_offsets_to_the_group_and_discovers_topics() {
     let kafka = with_records();
     let options = "format = 'csv', topic_pattern = 'in.*', group = 'lag', look_ms = 20";

@@ -39,6 +39,8 @@ const FETCH_WAIT: Duration = Duration::from_millis(50);
 const FETCH_WAIT_WHEN_FULL: Duration = Duration::from_millis(5);
 const BACKOFF: Duration = Duration::from_millis(100);
 const OFFSET_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for which a stopping worker waits for its last commit of offsets.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for starting a source.
 const START_TIMEOUT: Duration = Duration::from_secs(45);
 /// The maximum size of a fetch response, in total and for one partition.
@@ -93,12 +95,17 @@ pub(super) struct Settings {
 #[derive(Debug)]
 pub(super) struct ReaderHandle {
     shared: Arc<Shared>,
+    /// Disconnects when the thread exits. `None` if the thread commits no offsets, so that nothing waits for it.
+    exit: Option<mpsc::Receiver<client_thread::StartResult>>,
 }
 
 impl Drop for ReaderHandle {
     fn drop(&mut self) {
         self.shared.state().closed = true;
         self.shared.notify.notify_one();
+        if let Some(exit) = &self.exit {
+            let _ = exit.recv_timeout(CLOSE_TIMEOUT);
+        }
     }
 }
 
@@ -111,16 +118,19 @@ impl ReaderHandle {
             waker,
             brokers: settings.cluster.brokers().to_owned(),
         });
-        let handle = ReaderHandle {
+        let mut handle = ReaderHandle {
             shared: Arc::clone(&shared),
+            exit: None,
         };
-        let (_, started) = client_thread::spawn("kafka-reader", "consumer", move |runtime, started| {
+        let commits_offsets = settings.group.is_some();
+        let (_, reports) = client_thread::spawn("kafka-reader", "consumer", move |runtime, started| {
             runtime.block_on(read(settings, shared, started));
         })?;
-        let started = started.recv_timeout(START_TIMEOUT);
+        let started = reports.recv_timeout(START_TIMEOUT);
         let not_responding =
             |error| ConnectError::retriable(format!("Kafka at {} is not responding", handle.shared.brokers), error);
         started.map_err(not_responding)??;
+        handle.exit = commits_offsets.then_some(reports);
         Ok(handle)
     }
 
@@ -211,6 +221,8 @@ async fn read(settings: Settings, shared: Arc<Shared>, started: &mpsc::Sender<cl
     while !reader.shared.state().closed {
         reader.poll().await;
     }
+    // A job ends as soon as its last snapshot is committed.
+    reader.commit_offsets().await;
     reader.connection.close().await;
 }
 
@@ -324,7 +336,9 @@ impl Reader {
             self.open(open_requests).await;
         }
         self.drain().await;
-        self.commit_offsets().await;
+        if Instant::now() >= self.next_offset_commit_at {
+            self.commit_offsets().await;
+        }
         let (any_active, any_full) = self.update_paused().await;
         if !any_active {
             let _ = tokio::time::timeout(FETCH_WAIT, self.shared.notify.notified()).await;
@@ -701,9 +715,6 @@ impl Reader {
     /// Commits the offsets of the newest committed snapshot to the consumer group.
     async fn commit_offsets(&mut self) {
         let Some(group) = &self.settings.group else { return };
-        if Instant::now() < self.next_offset_commit_at {
-            return;
-        }
         let mut committed = std::mem::take(&mut self.shared.state().committed);
         committed.retain(|split, _| self.topic_ids.contains_key(split));
         if committed.is_empty() {
