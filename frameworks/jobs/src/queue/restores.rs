@@ -5,8 +5,9 @@
 //! again, and then continues. A hold is named `TEAM/JOB.RUN`, or `TEAM/JOB` for a schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use proffer_proto::internal::restore::{checksum, label_launch, launch_of};
 use proffer_proto::roles;
@@ -33,6 +34,9 @@ const CHANGED_SCHEDULE: &str = "The schedule was created or changed after the ba
                                 `proffer job run FILE`. The backup undoes that change.";
 const MAY_HAVE_RUN: &str = "Its `at_most_once` tasks may have run there, and with the backup they run again.";
 
+/// The time after a restore for which the results of lost runs stay. It is short, because nobody can clean them.
+const LOST_RESULTS_LEASE: Duration = Duration::from_secs(86_400);
+
 /// The run of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct LaunchLabel {
@@ -53,6 +57,8 @@ pub(super) struct Restored {
     live_tasks: BTreeMap<String, String>,
     /// The number of each job's latest lost run that had not finished.
     lost_runs: BTreeMap<JobId, (u64, LaunchLabel)>,
+    /// The time between the backup and the restore.
+    pub(super) lost_period: Range<Millis>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -96,6 +102,18 @@ impl Queue {
 
     pub(super) fn is_schedule_held(&self, job: &JobId) -> bool {
         self.restored.held.contains(&job.to_string())
+    }
+
+    /// The lease for the results of an unknown run, if a restore has lost it. It does not run out while runs are held.
+    pub(super) fn lost_run_lease(&self, now: Millis, submitted_ms: Millis) -> Option<Duration> {
+        let Restored { lost_period, held, .. } = &self.restored;
+        let age_ms = if held.is_empty() {
+            (now - lost_period.end).max(0)
+        } else {
+            0
+        };
+        let lease = LOST_RESULTS_LEASE.saturating_sub(Duration::from_millis(age_ms.unsigned_abs()));
+        lost_period.contains(&submitted_ms).then_some(lease)
     }
 
     /// Returns true if an unknown task belongs to a held run.
@@ -196,6 +214,7 @@ impl Queue {
             }
         }
         self.restored.held = restore.held();
+        self.restored.lost_period = millis(restore.backup_time())..millis(restore.time());
     }
 
     /// Moves a schedule past the time of one of its runs.

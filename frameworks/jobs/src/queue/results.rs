@@ -15,6 +15,11 @@ impl Queue {
         self.runs.values().rev().filter(|run| run.has_results())
     }
 
+    /// The roles of the runs that were unfinished at the last tick, or were added since.
+    pub(crate) fn busy_roles(&self) -> impl Iterator<Item = &String> {
+        self.by_role.keys()
+    }
+
     pub(crate) fn find_group(&self, group: &str) -> Option<RunKey> {
         let (name, number, submitted_ms) = ledger::parse_group(group)?;
         self.find_submitted(name, number, submitted_ms)
@@ -27,10 +32,15 @@ impl Queue {
         self.has_released_results = true;
     }
 
-    /// The state in which agents should keep a group. A group without a run gets no lease.
+    /// The state in which agents should keep a group.
     pub(crate) fn expectation(&self, now: Millis, group: &str) -> Expectation {
         let Some(key) = self.find_group(group) else {
-            return Expectation::default();
+            let lease =
+                ledger::parse_group(group).and_then(|(.., submitted_ms)| self.lost_run_lease(now, submitted_ms));
+            return Expectation {
+                lease: lease.unwrap_or_default(),
+                ..Expectation::default()
+            };
         };
         let run = self.run(key);
         let lease = ledger::lease(now, run.record.finished.map(|(_, time)| time));

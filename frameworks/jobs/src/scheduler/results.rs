@@ -182,9 +182,7 @@ impl Jobs {
 
     /// Finds the roles whose steps with outputs must wait, because their results have reached a quota's limit.
     pub(super) async fn check_room(&mut self) {
-        let has_outputs = |run: &Run| run.spec.steps.iter().any(|step| !step.outputs.is_empty());
-        let runs = self.queue.unfinished().filter(|(_, run)| has_outputs(run));
-        let roles: BTreeSet<String> = runs.map(|(_, run)| run.spec.role().to_owned()).collect();
+        let roles = Vec::from_iter(self.queue.busy_roles().cloned());
         if !roles.is_empty() {
             self.refresh_limits().await;
         }

@@ -108,3 +108,12 @@ fn the_stored_state_of_results_opens_whole() {
     }
     assert_eq!(world.queue.run(1).spec.keep_results, Some(3600.0));
 }
+
+#[test]
+fn the_results_of_a_run_that_a_restore_has_lost_stay_for_a_day() {
+    let mut queue = Queue::default();
+    queue.restored.lost_period = 10..20;
+    let is_kept = |now, group| !queue.expectation(now, group).lease.is_zero();
+    assert!(is_kept(MINUTE, "lost.1@15"));
+    assert!(!is_kept(MINUTE, "removed.1@5") && !is_kept(1441 * MINUTE, "lost.1@15"));
+}
