@@ -277,10 +277,12 @@ def lose_namenode(site):
         site.run("service", "replace", f"{DATANODE}.{index}", "--destroy-volumes")
 
 
-def test_a_rolling_restart_with_the_default_block_size(start_site):
+# A restart leaves three or four blocks reserved, which fill the smaller volume.
+@pytest.mark.parametrize("volume_size", [1024, 368])
+def test_a_rolling_restart_with_the_default_block_size(start_site, volume_size):
     site = start_site(agents=3)
-    settings = {key: value for key, value in SHORT_TIMEOUTS.items() if key != "dfs.blocksize"}
-    site.install("hdfs", **small(settings=settings, secondary=False))
+    settings = SHORT_TIMEOUTS | {"dfs.blocksize": "128m"}
+    site.install("hdfs", **small(settings=settings, secondary=False, volume_size=volume_size))
     before = tasks(site)
 
     with Client(site) as call:
