@@ -122,7 +122,7 @@ impl Pattern {
 fn walk(path: &Path, segments: &[Segment], result: &mut GlobMatches) {
     match segments.split_first() {
         None => match fs::metadata(path) {
-            Ok(_) => result.paths.push(path.to_owned()),
+            Ok(_) => drop(result.paths.insert(path.to_owned())),
             Err(error) => record_error(path, &error, result),
         },
         Some((Segment::Literal(name), rest)) => walk(&path.join(name), rest, result),
