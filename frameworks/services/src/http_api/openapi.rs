@@ -42,7 +42,9 @@ struct Discovery {
 #[rustfmt::skip]
 fn the_description_is_current() {
     let mut api = Description::new("services", "Proffer services");
-    api.define("ServiceSpec", SCHEMA);
+    let mut schema = serde_json::from_str(SCHEMA).unwrap();
+    keep_numbers(&mut schema);
+    api.define("ServiceSpec", &schema.to_string());
     api.route("GET /v1/services", "list_services", "Lists services by id")
         .returns::<BTreeMap<String, ServiceStatus>>(200);
     api.route("GET /v1/services/{id}", "get_service", "Shows a service").returns::<ServiceStatus>(200);
@@ -112,4 +114,21 @@ fn the_description_is_current() {
     api.route("GET /v1/catalogue", "get_catalogue", "Shows all services, and the scheduler's counters")
         .returns::<Object>(200);
     api.assert_is_current(&[include_str!("../http_api.rs"), include_str!("../discovery/http.rs")]);
+}
+
+/// Describes CPUs and durations only as numbers, so that generated clients keep their released types.
+fn keep_numbers(schema: &mut serde_json::Value) {
+    for item in schema.as_array_mut().into_iter().flatten() {
+        keep_numbers(item);
+    }
+    for (name, field) in schema.as_object_mut().into_iter().flatten() {
+        if (name == "cpus" || name.ends_with("_seconds") || name.ends_with("_ms"))
+            && let Some(number) = field["anyOf"][0].as_object().cloned()
+            && let Some(keywords) = field.as_object_mut()
+        {
+            keywords.remove("anyOf");
+            keywords.extend(number);
+        }
+        keep_numbers(field);
+    }
 }
