@@ -127,9 +127,7 @@ impl DockerConfig {
         let logins: DockerConfig = serde_json::from_slice(bytes).map_err(|_| malformed)?;
         match logins.cred_helpers.is_empty() && logins.creds_store.is_none() {
             true => Ok(logins),
-            false => {
-                Err("the registry login of a task cannot use credential helpers; put the credentials in `auths`".into())
-            }
+            false => Err("registry login: tasks cannot use credential helpers; put the credentials in `auths`".into()),
         }
     }
 

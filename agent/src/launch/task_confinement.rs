@@ -1,7 +1,7 @@
 //! Conversion of a task's `linux_info` and `rlimit_info` to a [`Confinement`]: the capabilities, seccomp setting and
 //! resource limits of its container. Does no I/O.
 
-use proffer_proto::internal::task_privileges::{RLIMITS_ATTRIBUTE, allowed_capabilities};
+use proffer_proto::internal::task_privileges::allowed_capabilities;
 use proffer_proto::v1;
 use proffer_proto::v1::linux_info::IpcMode;
 
@@ -55,28 +55,23 @@ pub(crate) fn check_maximums(confinement: &Confinement, policy: &Policy) -> Resu
     Ok(())
 }
 
-/// Rejects a request that the agent's `attributes` do not offer to the task's role.
-pub(crate) fn check_offered(
+/// Rejects a capability that the agent's `attributes` allow only for other roles.
+pub(crate) fn check_role(
     confinement: &Confinement,
     attributes: &[v1::Attribute],
     role: &str,
 ) -> Result<(), LaunchFailure> {
-    let allowed = allowed_capabilities(attributes, Some(role));
-    let allowed = allowed.fold(0_u64, |mask, capability| {
-        mask | 1 << (i32::from(capability) - CAPABILITY_ENUM_BASE)
-    });
-    let denied = confinement.bounding & !allowed;
+    let mask = |role| {
+        allowed_capabilities(attributes, role).fold(0_u64, |mask, capability| {
+            mask | 1 << (i32::from(capability) - CAPABILITY_ENUM_BASE)
+        })
+    };
+    let denied = confinement.bounding & mask(None) & !mask(Some(role));
     if denied != 0 {
         return Err(unauthorized(format!(
-            "container.linux_info: this agent does not give {} to the role {role}; that needs --allow-capabilities \
-             and the isolator `capabilities`",
+            "container.linux_info: this agent does not allow {} for the role {role} (--allow-capabilities)",
             Policy::names(denied)
         )));
-    }
-    if !confinement.rlimits.is_empty() && attributes.iter().all(|attribute| attribute.name != RLIMITS_ATTRIBUTE) {
-        return Err(invalid(
-            "container.rlimit_info: this agent's --isolation lacks `rlimits`".into(),
-        ));
     }
     Ok(())
 }
@@ -261,8 +256,8 @@ mod tests {
             bounding: 1 << 13,
             ..Confinement::default()
         };
-        assert!(check_offered(&raw_sockets, &attributes, "a/web").is_ok());
-        assert!(check_offered(&raw_sockets, &attributes, "b").is_err());
+        assert!(check_role(&raw_sockets, &attributes, "a/web").is_ok());
+        assert!(check_role(&raw_sockets, &attributes, "b").is_err());
 
         let mut unlimited = v1::r_limit_info::RLimit::default();
         unlimited.set_type(Type::RlmtCore);
@@ -279,7 +274,6 @@ mod tests {
         let core_dumps = ask(container, &policy).unwrap();
         assert!(check_maximums(&core_dumps, &policy).is_err());
         assert!(check_maximums(&core_dumps, &Policy::default()).is_ok());
-        assert!(check_offered(&core_dumps, &attributes, "a").is_err());
     }
 
     #[test]

@@ -93,7 +93,7 @@ impl Launcher {
         let config = &self.config;
         let confinement = task_confinement::from_task(&request.task, &config.policy)?;
         task_confinement::check_maximums(&confinement, &config.policy)?;
-        task_confinement::check_offered(
+        task_confinement::check_role(
             &confinement,
             &config.attributes,
             role_of(&request.task, &request.framework),

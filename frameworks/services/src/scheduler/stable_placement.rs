@@ -271,6 +271,12 @@ impl Services {
                 }
                 continue;
             }
+            // An agent may ignore, or grant, what exceeds its published bounds.
+            let allows = |offer: &Offer| {
+                spec.containers()
+                    .all(|options| options.obstacle(Some(unused.role), &offer.attributes).is_none())
+            };
+            let agent = agent.filter(|agent| agent.offers.iter().copied().all(allows));
             let is_recent = stored.placed_at_ms.is_some_and(|at| now < at + CONFIRMATION_TIMEOUT);
             match agent.and_then(|agent| volume_affinity::place(agent, spec, &shape, stored)) {
                 Some(placed) if starts => self.launch_member(service, placed, unused, decisions),

@@ -82,6 +82,18 @@ async fn tasks_get_their_options_within_the_bounds_of_the_agent() -> anyhow::Res
     fields["rlimits"]["nofile"] = 201.into();
     service(&teams, "web", &fields)?;
     expect(anna, &run, 5, &["nofile above 200 (--max-rlimits)"]).await?;
+
+    // Without instances the change is admitted. The instance must still not start beside its volume.
+    let mut store = json!({"command": "exec sleep 1000", "volumes": [{"persistent": {"size": 16}, "path": "data"}], "persistence": {"scale_down": "keep"}});
+    let run = format!("service run {}", service(&teams, "store", &store)?);
+    expect(anna, &format!("{run} --wait=30"), 0, &[]).await?;
+    expect(anna, "service scale store 0 --wait=30", 0, &[]).await?;
+    store["rlimits"] = json!({"nofile": 201});
+    service(&teams, "store", &store)?;
+    expect(anna, &format!("{run} --wait=3"), 1, &[]).await?;
+    let shown = expect(anna, "service show store", 0, &["nofile above 200"]).await?;
+    ensure!(!shown.contains("RLMT_NOFILE"), "{shown}");
+
     expect(anna, "secret rm a/db", 0, &["the service web uses"]).await?;
     teams.stop().await
 }

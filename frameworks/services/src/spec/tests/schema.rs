@@ -157,6 +157,7 @@ const BEYOND: &[&str] = &[
     "at least `min`",
     "cannot exceed by",
     "the name of a signal",
+    "a readiness `command` that exits with",
     "the name of a Linux capability",
     "a writable persistent volume",
 ];
