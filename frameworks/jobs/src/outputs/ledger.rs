@@ -61,7 +61,8 @@ pub(crate) struct Expectation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Revision {
     pub(crate) key: u64,
-    pub(crate) discarded: usize,
+    /// The checksum of the discarded attempts.
+    pub(crate) discarded: u32,
     pub(crate) is_finished: bool,
     pub(crate) is_cleaned: bool,
 }
@@ -124,11 +125,11 @@ impl AgentResults {
         (is_stale || request != ResultsRequest::default()).then_some(request)
     }
 
-    fn set_groups(&mut self, mut groups: BTreeMap<String, Group>) {
+    fn set_groups(&mut self, mut groups: BTreeMap<String, Group>, removed_bytes: u64) {
         // The response may lack the tasks that have succeeded meanwhile.
         for (name, counted) in self.changed.iter().filter_map(|name| self.groups.get_key_value(name)) {
             let group = groups.entry(name.clone()).or_insert_with(|| counted.clone());
-            group.bytes = group.bytes.max(counted.bytes);
+            group.bytes = group.bytes.max(counted.bytes.saturating_sub(removed_bytes));
         }
         // An unexpected size may come from an attempt that succeeded while its agent was unreachable.
         let size = |groups: &BTreeMap<String, Group>, name: &String| groups.get(name).map(|group| group.bytes);
@@ -185,7 +186,7 @@ impl Ledger {
             }
             let is_new = agent.listed_at.replace(now).is_none();
             is_urgent |= is_new || !agent.obsolete.is_empty() || agent.comparing.len() >= CHANGES_MAX;
-            agent.set_groups(response.groups);
+            agent.set_groups(response.groups, response.removed_bytes);
         }
 
         self.bytes_by_role.clear();

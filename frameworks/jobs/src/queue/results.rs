@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use proffer_proto::internal::restore::checksum;
+
 use super::{Key, Queue, RunKey};
 use crate::Millis;
 use crate::indices::chunk_of;
@@ -49,7 +51,7 @@ impl Queue {
             tasks: run.output_count() + run.discarded_count(),
             revision: Revision {
                 key,
-                discarded: run.discarded_count(),
+                discarded: checksum(&Vec::from_iter(run.steps.iter().map(|step| &step.discarded))),
                 is_finished: run.is_finished(),
                 is_cleaned: run.record.is_cleaned,
             },
@@ -77,15 +79,18 @@ impl Queue {
                 .discarded
                 .get(&id.index)
                 .is_some_and(|suffix| suffix == id.suffix);
+            // After a restore of the masters, the run may yet adopt an attempt that it does not know.
+            let was_discarded_earlier = progress.discarded.contains_key(&id.index)
+                && !self.is_active(task_id)
+                && self.restored.lost_period.is_empty();
             match progress.sandboxes.get(&id.index) {
-                _ if is_discarded => obsolete.push(task_id.clone()),
+                _ if is_discarded || was_discarded_earlier => obsolete.push(task_id.clone()),
                 Some((suffix, _)) if suffix != id.suffix => obsolete.push(task_id.clone()),
                 Some((suffix, holder)) if holder != agent_id => {
                     let place = (suffix.clone(), agent_id.to_owned());
                     self.run_mut(key).steps[step].sandboxes.insert(id.index, place);
                     self.dirty.insert(Key::Tasks(key, step, chunk_of(id.index)));
                 }
-                // An unknown attempt stays, because the run may yet adopt it after a restore of the masters.
                 _ => {}
             }
         }

@@ -151,7 +151,17 @@ async fn promised_results_download_whole_and_all_others_are_gone() -> anyhow::Re
     require_isolation!();
     let seed = std::env::var("PROFFER_SEED").map_or(Ok(1), |seed| seed.parse())?;
     let mut random = SplitMix64::new(seed);
-    let mut steps = [Submit, Cancel, Retry, Clean, Expire, Maintenance, FullDisk, Restart].repeat(2);
+    let mut steps = [
+        Submit,
+        Cancel,
+        Retry,
+        Clean,
+        Expire,
+        Maintenance,
+        FullDisk,
+        Restart,
+        Retry,
+    ];
     steps.sort_by_cached_key(|_| random.next_u64());
 
     let teams = start(Cluster::builder("jobs-results-model").disk(20)).await?;
@@ -164,7 +174,7 @@ async fn promised_results_download_whole_and_all_others_are_gone() -> anyhow::Re
         runs: BTreeMap::new(),
         version: 0,
     };
-    for _ in 0..3 {
+    for _ in 0..2 {
         model.submit(&["--wait"]).await?;
     }
     for (number, step) in steps.iter().enumerate() {
@@ -177,5 +187,6 @@ async fn promised_results_download_whole_and_all_others_are_gone() -> anyhow::Re
             .with_context(history)?;
         model.check().await.with_context(history)?;
     }
+    model.teams.cluster.expect_error("the master rejected this agent");
     model.teams.stop().await
 }

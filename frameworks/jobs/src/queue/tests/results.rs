@@ -57,6 +57,7 @@ fn a_full_share_deletes_runs_without_results_and_then_refuses_new_work() {
 }
 
 #[test]
+#[ignore = "run by .ci/run jobs"]
 fn a_workflow_and_a_week_of_a_minutely_schedule_fit_the_defaults() {
     const WEEK_MINUTES: Millis = 7 * 24 * 60;
     let fields = format!("command: {}, outputs: o", "x".repeat(1000));

@@ -268,8 +268,9 @@ impl Model {
 
 /// `PROFFER_SEEDS` sets the number of histories.
 #[test]
+#[ignore = "run by .ci/run jobs"]
 fn promised_results_stay_and_all_others_go() {
-    let seeds = std::env::var("PROFFER_SEEDS").map_or(20, |count| count.parse().unwrap());
+    let seeds = std::env::var("PROFFER_SEEDS").map_or(40, |count| count.parse().unwrap());
     let mut checked = 0;
     for seed in 0..seeds {
         let mut model = Model {
