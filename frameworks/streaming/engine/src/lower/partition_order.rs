@@ -44,10 +44,9 @@ impl<'a> Lowering<'a> {
     pub(super) fn order_partitions(&mut self, index: usize, spec: &SourceSpec, keys: Vec<usize>, schema: &SchemaRef) {
         let node = &self.plan.nodes[index];
         let deletes = spec.may_delete(&node.schema).then_some(spec.used.len());
-        let mut joined_tables = self.plan.nodes.iter().filter_map(|join| self.versioned_table(join));
-        let is_versioned = joined_tables.any(|(table, _)| table == index);
-        let versions = spec.watermark.filter(|_| is_versioned).map(|watermark| VersionColumns {
-            event_time: watermark.column + usize::from(deletes.is_some_and(|deletes| deletes <= watermark.column)),
+        let version_time = self.plan.nodes.iter().find_map(|join| self.version_time(join, index));
+        let versions = version_time.map(|column| VersionColumns {
+            event_time: column + usize::from(deletes.is_some_and(|deletes| deletes <= column)),
             deletes,
         });
         let vertex = Vertex {
@@ -59,6 +58,19 @@ impl<'a> Lowering<'a> {
             },
         };
         self.add(index, vertex);
+    }
+
+    /// If `join` is a temporal join with the source node `table`, returns the source's column with the time of a version.
+    /// The source may have no watermark, because the planner prunes one for which no node waits.
+    fn version_time(&self, join: &Node, table: usize) -> Option<usize> {
+        let Kind::VersionJoin { right_time, .. } = join.kind else {
+            return None;
+        };
+        let (_, steps) = self.versioned_table(join).filter(|(joined, _)| *joined == table)?;
+        steps.iter().try_rfold(right_time, |column, step| match &step.kind {
+            Kind::Project(exprs) => exprs[column].as_time_column(),
+            _ => Some(column),
+        })
     }
 
     /// For a temporal join, returns the node of its table, and the stateless nodes from there to the join.
