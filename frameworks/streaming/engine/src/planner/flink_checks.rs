@@ -47,7 +47,7 @@ const HARMLESS_SETTINGS: &[&str] = &[
     "table.exec.mini-batch.", "table.exec.rank.", "table.exec.resource.", "table.exec.simplify-",
     "table.exec.sink.keyed-shuffle", "table.exec.sink.upsert-materialize", "table.exec.spill-", "table.exec.uid.",
     // Older names of these.
-    "high-availability", "restart-strategy", "table.exec.legacy-transformation-uids", "table.exec.topn-cache-size",
+    "table.exec.legacy-transformation-uids", "table.exec.topn-cache-size",
     // Only Flink's batch mode reads them.
     "table.exec.disabled-operators", "table.exec.shuffle-mode", "table.exec.sort.", "table.exec.window-agg.",
     // A TABLE always applies its changes by key.

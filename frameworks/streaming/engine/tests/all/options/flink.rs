@@ -55,7 +55,7 @@ fn settings_and_options_of_files_are_refused_unless_they_are_exact() {
         (&session, "SET 'table.exec.sink.not-null-enforcer' = 'DROP'", ""),
         (&session, "SET 'execution.savepoint.path' = '/a'", "SET 'execution.checkpointing.interval' = '1 s'"),
         (&session, "SET 'unknown.setting' = '1'", "SET 'table.exec.source.cdc-events-duplicate' = 'true'"),
-        (&session, "SET 'table.exec.legacy-cast-behaviour' = 'ENABLED'", "SET 'restart-strategy' = 'fixed-delay'"),
+        (&session, "SET 'table.exec.legacy-cast-behaviour' = 'ENABLED'", "SET 'table.exec.topn-cache-size' = '9'"),
     ];
     for (script, option, remedy) in cases {
         check_refused(script, option, remedy);
