@@ -411,9 +411,10 @@ def test_schedules_and_a_restore_from_s3_on_another_cluster(start_site, store):
 
     program = f"--proffer={site.program}"
     often = ["--schedule=*/5 * * * * *", "--credential=data/backup-token", program, "--attribute=hostname=a2"]
-    backup(2, "add --credential", "--to", site.shared, often[0])
+    issue = "access add data-backups --role data"
+    backup(2, f"`proffer {issue} | proffer secret put data/backup-token`", "--to", site.shared, often[0])
     backup(2, "would be in the job's sandbox", "--to=backups", *often)
-    site.run("secret", "put", "data/backup-token", stdin=site.operator("access", "add", "backups", "--role", ROLE))
+    site.run("secret", "put", "data/backup-token", stdin=site.operator(*issue.split()))
     backup(0, "tries it now", "--to", site.shared, "--keep=1", *often)
     wait_for("a backup in the directory", lambda: backup_ids(site, site.shared))
     backup(0, "replaced the schedule", "--to=/tmp", *often)
