@@ -62,7 +62,8 @@ impl Pass<'_, '_> {
         let fitting = candidates
             .iter()
             .fold(0_usize, |sum, (.., fitting)| sum.saturating_add(*fitting));
-        if fitting < waiter.minimum.unwrap_or(0) {
+        // A plain request may still fit into its outstanding offers.
+        if fitting < waiter.minimum.unwrap_or(1) && !waiter.is_plain() {
             return 0;
         }
         candidates.sort_unstable();
