@@ -13,7 +13,7 @@ use crate::spec::ContainerId;
 /// An older container is not expected to exit soon.
 const YOUNG_AGE_MAX: Duration = Duration::from_secs(2);
 const YOUNG_PER_REPORT: usize = 4;
-const DELAY_MAX: Duration = Duration::from_millis(25);
+const DELAY_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(super) struct Coalescing {
