@@ -160,7 +160,8 @@ async fn state_lost_by_the_masters_is_rewritten() {
     bench.running("web", 1).await;
     let names = async || {
         let keys = state.keys("").await.unwrap().into_iter().map(|key| key.name);
-        keys.filter(|key| key != "leader").collect::<Vec<_>>()
+        keys.filter(|key| key != "leader" && key != "sdk-restore/label-key")
+            .collect::<Vec<_>>()
     };
     let mut before = names().await;
     before.retain(|key| key != "service/ended");
