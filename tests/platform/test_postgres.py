@@ -509,6 +509,23 @@ def test_a_switchover_that_may_lose_something_needs_consent(start_site):
     assert database.run("table notes", url=database.of_instance(0)) == "kept"
 
 
+@pytest.mark.parametrize(("lost", "action"), [(0, ["promote", "--set=instance=1"]), (1, ["detach"])])
+def test_an_unverified_record_needs_force(start_site, lost, action):
+    site = start_site(agents=2)
+    options = MEDIUM | {"home": HOME, "standby": "true"}
+    site.install("postgres", **options)
+    database = Database(site)
+    host = site.instances("postgres")[lost].host
+    site.run("package", "remove", "postgres", "--wait", TIMEOUT)
+    site.operator("agents", "drain", host)
+    site.run("package", "install", PACKAGES / "postgres", *(f"--set={name}={value}" for name, value in options.items()))
+    database.wait_for_reason(f"package run postgres {action[0]}")
+    with pytest.raises(RuntimeError, match="have not been ready together.*--set force=true"):
+        database.action(*action)
+    database.action(*action, "--set=force=true")
+    database.run("create table notes ()")
+
+
 def await_remedies(site, text):
     """Waits for a line of `service show`, and returns the commands in it."""
     lines = wait_for(text, lambda: [one for one in site.run("service", "show", "postgres").splitlines() if text in one])
