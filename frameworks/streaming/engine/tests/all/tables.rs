@@ -132,7 +132,8 @@ fn a_job_that_is_stopped_while_it_reads_its_table_goes_on_with_that() {
     let running = start(&script, 1, Some(store.path()));
     running.wait_for_commits("out", 1_000);
     let committed = running.handle.committed();
-    running.wait("a snapshot of all", |handle| handle.committed() > committed + 1);
+    // The restart gets a new sink, so wait until no snapshot in flight can have a handle of this one.
+    running.wait("a snapshot of all", |handle| handle.committed() > committed + 12);
     running.stop();
     fs::remove_file(dir.path().join("users.json")).unwrap();
     let mut orders = fs::File::options()
