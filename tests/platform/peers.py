@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import socket
 import subprocess
 import urllib.parse
@@ -100,13 +101,17 @@ class S3:
         }
         self._connection = {"AWS_ENDPOINT": self.endpoint, "AWS_ALLOW_HTTP": "true"}
         if certificate:
-            flags |= {"s3.port.https": 8443, "s3.cert.file": certificate.path, "s3.key.file": certificate.key}
+            flags["s3.port.https"] = 8443
+            flags["s3.cert.file"] = shutil.copy(certificate.path, directory)
+            flags["s3.key.file"] = shutil.copy(certificate.key, directory)
             self._connection = {"AWS_ENDPOINT": f"https://{host}:8443", "AWS_CA_BUNDLE": str(certificate.path)}
         words = [f"-logdir={directory}", "server", "-s3", *(f"-{name}={value}" for name, value in flags.items())]
+        # Its parts connect through sockets with fixed names in /tmp, which concurrent tests must not share.
+        with_own_tmp = ["sh", "-c", 'cd "${0%/*}" && mount -t tmpfs tmp /tmp && exec "./${0##*/}" "$@"']
         log = directory / "log"
         # Its parts start together, and on a busy machine one may give up on another.
         for _ in range(STARTS_MAX):
-            server = network.start(host, log, {"PATH": os.environ["PATH"]}, SEAWEEDFS, *words)
+            server = network.start(host, log, {"PATH": os.environ["PATH"]}, *with_own_tmp, SEAWEEDFS, *words)
             with suppress(TimeoutError):
                 wait_for("the first object", self._accepts_objects, timeout=TIMEOUT / STARTS_MAX)
                 return
