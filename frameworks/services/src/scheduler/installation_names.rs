@@ -3,6 +3,7 @@
 //! `proffer package` finds the services of an installation by a label and the start of their ids.
 
 use proffer_proto::Rejection;
+use proffer_proto::v1::Task;
 
 use super::Services;
 use crate::spec::ServiceSpec;
@@ -32,8 +33,18 @@ impl Services {
 
 pub(crate) fn installation_of(spec: &ServiceSpec) -> Option<&str> {
     let name = spec.labels.get(LABEL)?;
-    let rest = spec.id.strip_prefix(name.as_str())?;
-    (rest.is_empty() || rest.starts_with('-')).then_some(name)
+    is_named_after(&spec.id, name).then_some(name)
+}
+
+/// Returns the installation of the service `id`, from the labels of one of its tasks.
+pub(super) fn installation_of_task<'a>(id: &str, task: &'a Task) -> Option<&'a str> {
+    let label = task.labels.as_ref()?.labels.iter().find(|label| label.key == LABEL)?;
+    label.value.as_deref().filter(|name| is_named_after(id, name))
+}
+
+fn is_named_after(id: &str, installation: &str) -> bool {
+    id.strip_prefix(installation)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
 /// Rejects a rollback that changes the options of a replicated installation. They may say which server is the primary,

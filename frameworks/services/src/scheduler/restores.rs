@@ -12,6 +12,7 @@ use proffer_sdk::operator::TaskRecord;
 use proffer_sdk::restore::Restore;
 use serde::{Deserialize, Serialize};
 
+use super::installation_names::{installation_of, installation_of_task};
 use super::{Message, Request, RequestError, Services};
 use crate::agent_metadata::AgentMetadata;
 use crate::generated::GeneratedValues;
@@ -62,21 +63,51 @@ enum Difference {
     Stopped,
 }
 
-impl Difference {
-    fn reason(self, id: &str) -> String {
-        const SUBMIT: &str = "To keep its tasks, submit its current file with `proffer service run FILE`.";
+/// The source of a held service's specification, which determines the remedies.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    File,
+    /// An installation of a package that the backup has.
+    Installation(&'a str),
+    NewInstallation(&'a str),
+}
+
+impl Source<'_> {
+    fn submission(self) -> String {
         match self {
-            Self::Created => format!("The service was created after the backup. {SUBMIT} The backup stops them."),
+            Self::File => "submit its current file with `proffer service run FILE`".to_owned(),
+            Self::Installation(name) => {
+                format!("run `proffer package upgrade {name}` with the options that were set since the backup")
+            }
+            Self::NewInstallation(name) => {
+                format!("run `proffer package install PACKAGE --name {name}` with its current options")
+            }
+        }
+    }
+
+    fn removal(self, id: &str) -> String {
+        match self {
+            Self::File => format!("proffer service rm {id}"),
+            Self::Installation(name) | Self::NewInstallation(name) => format!("proffer package rm {name}"),
+        }
+    }
+}
+
+impl Difference {
+    fn reason(self, id: &str, source: Source<'_>) -> String {
+        let submit = source.submission();
+        let keep = format!("To keep its tasks, {submit}.");
+        match self {
+            Self::Created => format!("The service was created after the backup. {keep} The backup stops them."),
             Self::Updated => format!(
-                "The service has tasks of a version that the backup lacks. {SUBMIT} The backup starts its own version, \
+                "The service has tasks of a version that the backup lacks. {keep} The backup starts its own version, \
                  on the present volumes."
             ),
-            Self::Scaled => {
-                format!("The service was scaled after the backup. {SUBMIT} The backup has the earlier size.")
-            }
+            Self::Scaled => format!("The service was scaled after the backup. {keep} The backup has the earlier size."),
             Self::Stopped => format!(
-                "Instances were stopped after the backup, by a user or a drain. Submit the current file with \
-                 `proffer service run FILE`, or run `proffer service rm {id}`. The backup starts them again."
+                "Instances were stopped after the backup, by a user or a drain. Either {submit}, or run `{}`. The \
+                 backup starts them again.",
+                source.removal(id)
             ),
         }
     }
@@ -94,7 +125,7 @@ impl Services {
             }
             if let Some(difference) = self.difference_from_backup(restore, newest, tasks, &known) {
                 let role = newest.record.role.as_deref().unwrap_or_default();
-                let mut reason = difference.reason(id);
+                let mut reason = difference.reason(id, self.source_of(newest));
                 let has_values = newest.label.as_ref().is_some_and(|label| label.generated.is_some());
                 if has_values && self.generated_values_of(newest, role).is_none() {
                     reason.push_str(" Generated values that the backup lacks cannot be decrypted, and will be new.");
@@ -126,6 +157,18 @@ impl Services {
             self.step(context, Input::Frozen(restore.held()));
         }
         self.run_deferred_effects(context).await;
+    }
+
+    fn source_of<'a>(&self, task: &'a Reported) -> Source<'a> {
+        let Some(name) = installation_of_task(&task.instance.service, &task.record.task) else {
+            return Source::File;
+        };
+        let mut services = self.plan.services().values();
+        if services.any(|service| installation_of(&service.spec) == Some(name)) {
+            Source::Installation(name)
+        } else {
+            Source::NewInstallation(name)
+        }
     }
 
     pub(super) fn seal_generated_values(&self, service: &Service) -> Option<String> {
@@ -272,8 +315,8 @@ impl Services {
         let states_intent = matches!(request.change, Change::Spec(_) | Change::Scale(_)) && request.is_from_user();
         if !states_intent || !is_owner || is_from_backup && !is_running {
             return Err(RequestError::conflict(format!(
-                "`{id}` is held after a restore, and this change would replace its tasks; submit its current file, or \
-                 accept the backup as `proffer status` describes"
+                "`{id}` is held after a restore, and this change would replace its tasks; submit its current file or \
+                 package options, or accept the backup as `proffer status` describes"
             )));
         }
 

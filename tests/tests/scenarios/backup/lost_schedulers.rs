@@ -615,3 +615,32 @@ async fn a_restore_does_not_revert_a_promotion() -> anyhow::Result<()> {
     wait_for_state(&site, "primary 1 is verified").await?;
     site.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn the_holds_of_packages_name_package_commands() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_packages", SERVICES, "service ls").await?;
+    std::fs::create_dir(site.shared.join("nap"))?;
+    let package = "name: nap\ndescription: Sleeps\noptions: {seconds: {type: integer, default: 1000}}";
+    let template = "id: ${{ name }}\ncommand: exec sleep ${{ seconds }}\nupdate: {min_ready_seconds: 0}";
+    site.write("nap/package.yaml", package)?;
+    site.write("nap/nap.yaml", template)?;
+    site.run("package install DIR/nap --name old --wait 30").await?;
+    site.run("masters backup DIR/backup").await?;
+    site.run("package upgrade old --set seconds=2000 --wait 30").await?;
+    site.run("package install DIR/nap --name new --wait 30").await?;
+
+    site.restore().await?;
+    site.wait_for_holds(&["new", "old"]).await?;
+    let holds = site.holds().await?;
+    for (name, options) in [("new", "--wait 30"), ("old", "--set seconds=2000 --wait 30")] {
+        let command = holds[name]
+            .split('`')
+            .find_map(|text| text.strip_prefix("proffer package "));
+        let command = command.context(holds[name].clone())?.replace("PACKAGE", "DIR/nap");
+        site.run(&format!("package {command} {options}")).await?;
+    }
+    site.wait_for_holds(&[]).await?;
+    site.stop().await
+}
