@@ -275,8 +275,9 @@ impl Remote {
                 instance.pending_reason = reasons.remove(&instance.index).or(instance.pending_reason.take());
             }
         }
-        // A client that waits for a pending service will ask again anyway.
-        if !status.verdicts.verdict.as_ref().is_some_and(Verdict::is_pending)
+        // A client that waits for a pending service will ask again anyway, unless it sees a rollback.
+        let is_pending = status.verdicts.verdict.as_ref().is_some_and(Verdict::is_pending);
+        if (!is_pending || status.update.rollback_reason.is_some())
             && !status.spec.watched_secrets().is_empty()
             && let Some(reason) = self.pending_secret_restart(&status).await
         {
