@@ -362,11 +362,13 @@ impl Plan {
         &mut self,
         now: Millis,
         fits_in_place: impl Fn(&ServiceSpec) -> bool,
+        has_dead_address: impl Fn(&str) -> bool,
         effects: &mut Vec<Effect>,
     ) -> bool {
         let mut is_changed = false;
         self.services.for_each_marked(|service| {
-            is_changed |= !service.is_frozen() && service.handle_lack_of_room(now, &fits_in_place, effects);
+            is_changed |=
+                !service.is_frozen() && service.handle_lack_of_room(now, &fits_in_place, &has_dead_address, effects);
         });
         is_changed
     }

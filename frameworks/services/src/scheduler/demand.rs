@@ -60,8 +60,10 @@ impl Services {
             let old = self.versions.get(&spec.id).and_then(Versions::fallback_spec);
             old.is_some_and(|old| fits_in_place(spec, old))
         };
+        let has_dead_address = |task_id: &str| self.old_addresses.get(task_id).is_some_and(|old| old.is_dead);
+        let now = self.clock.now();
         let mut effects = Vec::new();
-        if context.is_connected() && self.plan.handle_lack_of_room(self.clock.now(), fits, &mut effects) {
+        if context.is_connected() && self.plan.handle_lack_of_room(now, fits, has_dead_address, &mut effects) {
             self.apply_effects(context, effects);
             self.step(context, Input::Tick);
         }

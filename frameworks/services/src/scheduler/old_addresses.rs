@@ -33,6 +33,8 @@ pub(super) struct OldAddress {
     source: AddressSource,
     address: String,
     is_cyclic: bool,
+    /// False for an outdated list that still has a valid address.
+    pub(super) is_dead: bool,
 }
 
 impl Services {
@@ -49,7 +51,9 @@ impl Services {
                     if is_due && self.check_bounds(&service.spec).is_ok() {
                         task_ids.insert(task_id.clone());
                     }
-                    found.insert(task_id, old);
+                    if old.is_dead || !found.contains_key(&task_id) {
+                        found.insert(task_id, old);
+                    }
                 }
             }
             if task_ids != *service.tasks_with_old_addresses() {
@@ -113,6 +117,7 @@ impl Services {
                     source: source.clone(),
                     address,
                     is_cyclic: *is_cyclic.get_or_insert_with(|| self.is_cyclic(service, source)),
+                    is_dead: !has_valid,
                 };
                 found.insert(task.task_id.clone(), old);
             }

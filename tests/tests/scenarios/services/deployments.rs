@@ -241,3 +241,68 @@ async fn a_job_names_the_address_and_the_generated_values_of_a_service() -> anyh
     expect(&teams.b, "job wait migrate --within=1s", 1, &["`db`"]).await?;
     teams.stop().await
 }
+
+#[tokio::test]
+#[ignore = "run by .ci/run services"]
+async fn a_wait_follows_a_changed_secret_after_an_old_rollback() -> anyhow::Result<()> {
+    require_isolation!();
+    let teams = start("secret-after-rollback").await?;
+    let anna = &teams.a;
+    put_secret(&teams, "a/key", "one").await?;
+    let mut fields = json!({
+        "command": "echo got $KEY; touch ready; exec sleep 1000",
+        "env": {"KEY": "{{secret.a/key}}"},
+        "on_secret_change": "restart",
+        "readiness": {"command": "test -e ready", "interval_seconds": 0.2},
+    });
+    let run = format!("service run {} --wait=30", service(&teams, "web", &fields)?);
+    expect(anna, &run, 0, &[]).await?;
+    fields["command"] = "exit 3".into();
+    fields["update"] = json!({"min_ready_seconds": 0, "progress_deadline_seconds": 2});
+    service(&teams, "web", &fields)?;
+    expect(anna, &run, 1, &["version 2 was rolled back"]).await?;
+
+    // With an unready instance, the service's verdict is pending before the secret changes.
+    expect(anna, "service exec web.0 -- rm ready", 0, &[]).await?;
+    let is_unready = async || Ok(anna.json(&["service", "ls"]).await?[0]["ready"] == 0);
+    until("an unready instance", is_unready).await?;
+    expect(anna, "service wait web", 1, &["version 2 was rolled back"]).await?;
+
+    put_secret(&teams, "a/key", "two").await?;
+    expect(anna, "service wait web --within 30s", 0, &[]).await?;
+    expect(anna, "service logs web", 0, &["got two"]).await?;
+    teams.stop().await
+}
+
+#[tokio::test]
+#[ignore = "run by .ci/run services"]
+async fn a_client_with_a_dead_address_restarts_in_place_or_is_reported() -> anyhow::Result<()> {
+    require_isolation!();
+    let teams = start("dead-address").await?;
+    let anna = &teams.a;
+    let run = async |id: &str, fields: Value| {
+        let line = format!("service run {} --wait=30", service(&teams, id, &fields)?);
+        expect(anna, &line, 0, &[]).await
+    };
+    let db = |port: u16| json!({"command": "exec sleep 1000", "ports": [{"name": "sql", "port": port}]});
+    let client = |cpus: f64, policy: &str| {
+        let env = json!({"DB": "{{service.db.sql.port}}"});
+        json!({"command": "echo got $DB; exec sleep 1000", "env": env, "cpus": cpus, "on_address_change": policy})
+    };
+    let (old_port, new_port) = teams.cluster.ports(0);
+    run("db", db(old_port)).await?;
+    // The agent has 4 CPUs, so a surge instance cannot fit.
+    run("writer", client(3.0, "restart")).await?;
+    run("stuck", client(0.1, "report")).await?;
+    run("db", db(new_port)).await?;
+
+    let prints = async |args: &[&str], text: &str| anyhow::Ok(anna.run(args).await?.text().contains(text));
+    let restarted = format!("got {new_port}");
+    until(&restarted, async || {
+        prints(&["service", "logs", "writer"], &restarted).await
+    })
+    .await?;
+    let finding = "stuck uses an address that no longer exists";
+    until(finding, async || prints(&["status"], finding).await).await?;
+    teams.stop().await
+}

@@ -11,6 +11,7 @@ use crate::plan::{
 use crate::plan::{SECOND_SIDE_START, Service};
 use crate::spec::{Backoff, CanaryPolicy, CanarySize, Operator, Strategy as Order, UpdatePolicy};
 
+mod dead_addresses;
 mod min_ready;
 
 use min_ready::observed;

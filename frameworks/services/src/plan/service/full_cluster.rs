@@ -55,18 +55,24 @@ impl Service {
     }
 
     /// Lets an update whose instances find no room continue in place, or wait. `fits_in_place` returns true if a new
-    /// instance fits wherever an old one runs, so that the version is not at fault. Returns true if a tick must follow.
+    /// instance fits wherever an old one runs, so that the version is not at fault. `has_dead_address` takes a task id.
+    /// Returns true if a tick must follow.
     pub(in crate::plan) fn handle_lack_of_room(
         &mut self,
         now: Millis,
         fits_in_place: impl Fn(&ServiceSpec) -> bool,
+        has_dead_address: impl Fn(&str) -> bool,
         effects: &mut Vec<Effect>,
     ) -> bool {
         if !self.rollout.is_rolling() || self.surge() == 0 || self.missing(now).next().is_none() {
             return false;
         }
         let is_overdue = self.missing(now.saturating_sub(ROOM_TIMEOUT)).next().is_some();
-        if is_overdue && let Some(index) = self.dispensable_instance(now) {
+        if is_overdue
+            && let Some(index) = self
+                .dispensable_instance(now)
+                .or_else(|| self.next_with_dead_address(has_dead_address))
+        {
             self.kill(index, effects);
             return true;
         }
@@ -114,6 +120,27 @@ impl Service {
             .iter()
             .rfind(|(index, slot)| slot.is_ready() && !self.is_wanted(**index))?;
         (self.counters.ready > UpdateBounds::of(&self.spec).min_available).then_some(*index)
+    }
+
+    /// Returns the next instance to replace in place because it cannot reach a dependency. `minimum_healthy` would only
+    /// prolong that outage. Such instances may still do other work, so each waits for the previous successor.
+    fn next_with_dead_address(&self, has_dead_address: impl Fn(&str) -> bool) -> Option<u32> {
+        let outdated = self.tasks_with_old_addresses();
+        let is_replacing = |slot: &Slot| match &slot.task {
+            Some(task) => slot.is_terminating() || !slot.is_ready() && !outdated.contains(&task.task_id),
+            None => slot.was_stopped,
+        };
+        let mut responsive = self.slots.iter().filter(|(_, slot)| !self.is_silent(slot));
+        if self.is_ordered() || responsive.clone().any(|(_, slot)| is_replacing(slot)) {
+            return None;
+        }
+
+        responsive.find_map(|(index, slot)| {
+            let task_id = &slot.task.as_ref()?.task_id;
+            // A successor could not use the room on a draining agent.
+            let leaves_room = self.evacuation_cause(slot).is_none();
+            (leaves_room && outdated.contains(task_id) && has_dead_address(task_id)).then_some(*index)
+        })
     }
 
     /// Returns true if all instances are ready, except for surge instances that have not failed.

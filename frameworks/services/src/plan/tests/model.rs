@@ -100,7 +100,7 @@ impl World {
         let mut effects = Vec::new();
         if matches!(input, Input::Tick) {
             self.plan
-                .handle_lack_of_room(self.now, |_| self.fits_in_place, &mut effects);
+                .handle_lack_of_room(self.now, |_| self.fits_in_place, |_| false, &mut effects);
         }
         self.plan.step(self.now, input, &mut effects);
         for effect in effects {
