@@ -1,5 +1,7 @@
 //! The placeholders of secrets in variables and files: `{{secret.ROLE/NAME}}`, optionally with `| url` or `| json`.
 
+use std::collections::BTreeMap;
+
 use proffer_proto::internal::secret_template::{self, Encoding, Piece};
 use proffer_proto::v1::Secret;
 use proffer_proto::{Rejection, secrets};
@@ -12,13 +14,32 @@ const ACCEPTED: &str = "{{secret.ROLE/NAME}}, as `proffer secret ls` lists them,
 /// Parses the text between `{{secret.` and the closing braces.
 pub fn parse(text: &str) -> Option<(&str, Encoding)> {
     let (name, filter) = text.split_once('|').unwrap_or((text, ""));
-    let encoding = match filter.trim() {
-        "" => Encoding::Raw,
-        "url" => Encoding::Url,
-        "json" => Encoding::Json,
-        _ => return None,
-    };
+    let encoding = parse_filter(filter)?;
     secrets::role_of(name.trim()).map(|_| (name.trim(), encoding))
+}
+
+fn parse_filter(filter: &str) -> Option<Encoding> {
+    match filter.trim() {
+        "" => Some(Encoding::Raw),
+        "url" => Some(Encoding::Url),
+        "json" => Some(Encoding::Json),
+        _ => None,
+    }
+}
+
+fn check_filter(field: &str, text: &str) -> Result<(), Rejection> {
+    let filter = text.split_once('|').map_or("", |(_, filter)| filter.trim());
+    let unknown = || Rejection::new(field, format!("has the unknown filter `{filter}`"), ACCEPTED);
+    parse_filter(filter).map(drop).ok_or_else(unknown)
+}
+
+/// Returns the reasons why secrets are unusable. A name may contain `|`, so in a [`whole`] value an unknown filter
+/// appears as a missing secret.
+pub fn explain_unusable(unusable: BTreeMap<String, Rejection>) -> Vec<Rejection> {
+    unusable
+        .into_iter()
+        .map(|(name, reason)| check_filter("secret", &name).err().unwrap_or(reason))
+        .collect()
 }
 
 /// Returns the text between `{{secret.` at the start of a value and `}}` at its end.
@@ -64,6 +85,7 @@ impl<'a> SecretText<'a> {
                 Rejection::new(field, "has a malformed placeholder of a secret", accepted)
             };
             let (inside, after) = text[at + PREFIX.len()..].split_once("}}").ok_or_else(malformed)?;
+            check_filter(field, inside)?;
             let (name, encoding) = parse(inside).ok_or_else(malformed)?;
             parts.push(Part::Secret(name, encoding));
             start = text.len() - after.len();
@@ -98,6 +120,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_unknown_filter_explains_a_missing_secret() {
+        let missing = |name: &str| (name.to_owned(), Rejection::new("secret", "is missing", "another"));
+        let reasons = explain_unusable(["a/k", "a/k|urlencode"].map(missing).into());
+        assert_eq!(reasons[0].problem, "is missing");
+        assert_eq!(reasons[1].problem, "has the unknown filter `urlencode`");
+    }
+
+    #[test]
     fn only_the_placeholders_of_secrets_are_replaced() {
         for (text, expected) in [
             ("{{secret.a/u}}:{{ secret.a/secret.p | url }}", "a/u:a%2Fsecret.p"),
@@ -113,7 +143,9 @@ mod tests {
         }
         assert_eq!(whole("{{ secret.a/k }}\n"), Some("a/k"));
         assert!(SecretText::parse("", "a secret. {{x}}").unwrap().is_none());
-        for malformed in ["{{secret.k}}", "{{secret.a/k", "{{secret.a/k | uri}}"] {
+        let rejection = SecretText::parse("", "{{secret.a/k | uri}}").unwrap_err();
+        assert!(rejection.to_string().contains("unknown filter `uri`"));
+        for malformed in ["{{secret.k}}", "{{secret.a/k"] {
             assert!(SecretText::parse("", malformed).is_err(), "{malformed}");
         }
     }

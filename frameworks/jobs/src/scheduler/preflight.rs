@@ -78,7 +78,7 @@ impl Preflight {
     async fn problems(&self, caller: &Caller, spec: &JobSpec) -> Result<Vec<Rejection>, RequestError> {
         let secrets = spec.secrets().map(str::to_owned).collect();
         let unusable = self.admission.unusable_secrets(spec.role(), secrets).await?;
-        let mut problems = Vec::from_iter(unusable.into_values());
+        let mut problems = proffer_task_spec::secret_text::explain_unusable(unusable);
         problems.extend(check_references(&self.masters, spec).await.err());
 
         let cached = self.cluster.lock().clone().filter(|(at, _)| at.elapsed() < CLUSTER_TTL);

@@ -182,7 +182,7 @@ impl Services {
         let adds = |name: &String| installed.is_some_and(|before| before.spec.secrets().all(|used| used != name));
         let is_harmful = stops_instances || facts.unusable_secrets.keys().any(adds);
 
-        let mut obstacles: Vec<Rejection> = facts.unusable_secrets.into_values().collect();
+        let mut obstacles = proffer_task_spec::secret_text::explain_unusable(facts.unusable_secrets);
         obstacles.extend(self.unknown_reference(&review.after, &request.companions));
         if let Some(before) = before {
             obstacles.extend(self.removed_port(&before.spec, spec, &request.companions));
