@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proffer_task_spec::resources::parse_cpus;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -97,6 +98,15 @@ impl OptionSpec {
                 Err("does not match the option's type".into())
             }
             _ => self.convert(&text_of(default)),
+        }
+    }
+
+    /// Converts a user's value. A number of CPUs may be in thousandths, as in a specification.
+    pub(crate) fn convert_setting(&self, name: &str, text: &str) -> Result<Value, String> {
+        let is_cpus = self.kind == OptionType::Number && (name == "cpus" || name.ends_with("_cpus"));
+        match parse_cpus(text) {
+            Ok(cpus) if is_cpus && text.ends_with('m') => self.convert(&cpus.to_string()),
+            _ => self.convert(text),
         }
     }
 

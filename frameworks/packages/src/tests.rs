@@ -425,3 +425,12 @@ fn aliases_cannot_multiply_the_options() {
     );
     assert_fails(package(&manifest, ""), "with their aliases expanded");
 }
+
+#[test]
+fn only_cpus_may_be_set_in_thousandths() {
+    for name in ["cpus", "node_cpus"] {
+        let package = package(&MANIFEST.replace("share", name), "").unwrap();
+        assert_eq!(package.values(&overrides(&[(name, "100m")])).unwrap()[name], json!(0.1));
+    }
+    assert!(values(&[("share", "100m")]).is_err());
+}

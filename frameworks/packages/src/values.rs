@@ -108,7 +108,9 @@ fn resolve<'a>(
         check_text(key, text)?;
         match entry {
             None => {
-                let value = option.convert(text).map_err(|problem| Error::option(key, problem))?;
+                let value = option
+                    .convert_setting(name, text)
+                    .map_err(|problem| Error::option(key, problem))?;
                 values.insert(key.clone(), value);
             }
             Some("") => return Err(Error::option(key, "lacks a key after the dot")),
