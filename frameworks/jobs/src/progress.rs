@@ -353,6 +353,16 @@ impl Progress {
         cancelled
     }
 
+    /// Cancels the waiting tasks, which may have run on an agent that has not reported them.
+    pub(crate) fn abandon_waiting(&mut self) {
+        let waiting = self.waiting_indices();
+        if !waiting.is_empty() {
+            self.unstarted = Indices::default();
+            self.retrying.clear();
+            self.fail(&waiting, Cause::Cancelled);
+        }
+    }
+
     /// Marks the outputs of tasks for deletion.
     pub(crate) fn discard(&mut self, indices: &Indices) {
         let selected = self.sandboxes.iter().filter(|(index, _)| indices.contains(**index));

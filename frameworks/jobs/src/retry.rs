@@ -20,6 +20,7 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
     (run.record.finished, run.record.is_cancelled) = (None, false);
     run.record.agent_failures = AgentFailures::default();
     run.record.earlier_failures.clear();
+    run.record.lost_retries.clear();
     let (mut first_steps, mut is_restricted) = (Vec::new(), false);
     let inputs = BTreeSet::from_iter((0..spec.steps.len()).flat_map(|step| spec.inputs_of(step)));
     for (step, step_spec) in spec.steps.iter().enumerate() {
@@ -110,7 +111,13 @@ pub(crate) fn change_waiting(waiting: &Run, options: &RetryOptions) -> Result<Ru
 }
 
 fn nothing_to_retry(run: &Run, selected: Option<usize>, is_restricted: bool) -> RequestError {
-    let (id, remedy) = (run.id(), "--step and --index select tasks that have succeeded");
+    let id = run.id();
+    let step = &run.spec.steps[selected.unwrap_or(0)];
+    let remedy = format!(
+        "`--step {} --index {}` runs that step again and replaces its results",
+        step.name,
+        step.indices().abridged(MESSAGE_RANGES_MAX)
+    );
     RequestError::conflict(match selected {
         _ if is_restricted => format!("the failed tasks of `{id}` have `at_most_once`; --force repeats them"),
         Some(step) if run.step_states()[step] == StepState::Succeeded => {

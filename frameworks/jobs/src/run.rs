@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::Millis;
 use crate::agent_failures::AgentFailures;
 use crate::cause::{Cause, Outcome};
+use crate::lost_retries::LostRetry;
 use crate::progress::Progress;
+use crate::queue::RunKey;
 use crate::receipt::Receipt;
 use crate::spec::{Condition, JobSpec};
 use crate::status::{RunState, StepState};
@@ -68,6 +70,9 @@ pub(crate) struct RunRecord {
     /// True if the results have expired, or `job clean` has deleted them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_cleaned: bool,
+    /// The retries that were adopted after a restore of the masters, until the next retry.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) lost_retries: BTreeMap<RunKey, LostRetry>,
 }
 
 /// The first task of a step that failed with a given cause.
@@ -99,9 +104,13 @@ impl Run {
 
     pub(crate) fn set_spec(&mut self, spec: JobSpec) {
         self.base_size = size_of_spec(&spec);
-        self.used_size = OnceLock::new();
+        self.invalidate_size();
         self.checksum = checksum(&spec);
         self.spec = Arc::new(spec);
+    }
+
+    pub(crate) fn invalidate_size(&mut self) {
+        self.used_size = OnceLock::new();
     }
 
     /// `NAME.RUN`, which is unique within a team.

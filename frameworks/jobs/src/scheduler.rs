@@ -270,6 +270,7 @@ impl Scheduler for Jobs {
         for status in self.queue.adopt_reported(now(), restore) {
             self.update(context, status).await;
         }
+        self.queue.adopt_retries(now(), restore);
         self.queue.update_holds(restore);
         // The next tick repeats a commit that fails.
         let _ = self.commit().await;

@@ -52,6 +52,8 @@ pub(crate) fn lease(now: Millis, finished_ms: Option<Millis>) -> Duration {
 #[derive(Debug, Default)]
 pub(crate) struct Expectation {
     pub(crate) lease: Duration,
+    /// True if a longer lease must stay as it is.
+    pub(crate) is_minimum: bool,
     /// The number of tasks whose outputs agents may have.
     pub(crate) tasks: usize,
     pub(crate) revision: Revision,
@@ -101,6 +103,7 @@ impl AgentResults {
             let expected = expect(name);
             let left = Duration::from_secs(group.seconds).saturating_sub(age.unwrap_or_default());
             let is_wrong = match expected.lease {
+                wanted if expected.is_minimum => wanted > left + TOLERANCE,
                 Duration::ZERO => group.bytes > 0 || group.seconds > 0,
                 wanted => wanted.abs_diff(left) > TOLERANCE,
             };
@@ -296,6 +299,23 @@ mod tests {
         let mut released = listed(now, 0, Duration::ZERO);
         assert_eq!(sent(&mut released, now, Duration::ZERO), None);
         assert_eq!(sent(&mut released, now, LEASE), Some(vec![LEASE.as_secs()]));
+    }
+
+    #[test]
+    fn a_minimum_never_shortens_a_lease() {
+        let now = Instant::now();
+        for (left, lease, is_sent) in [
+            (LEASE, DAY, false),
+            (DAY, Duration::ZERO, false),
+            (TOLERANCE, DAY, true),
+        ] {
+            let requests = listed(now, 10, left).begin_round(now, |_| Expectation {
+                lease,
+                is_minimum: true,
+                ..Expectation::default()
+            });
+            assert_eq!(requests["one"].is_some(), is_sent, "{left:?}");
+        }
     }
 
     #[test]

@@ -129,7 +129,7 @@ impl Queue {
         let mut expired = Vec::new();
         let mut without_results = Vec::new();
         for (job, runs) in &self.by_job {
-            let newest_first = runs.values().rev();
+            let newest_first = runs.values().rev().filter(|key| !self.is_held(self.run(**key)));
             let finished = newest_first.filter_map(|key| Some((self.runs[key].record.finished?.1, *key)));
             // The latest result of a schedule is its health, however seldom it runs.
             for (time, key) in finished.skip(usize::from(self.schedules.contains_key(job))) {
@@ -149,7 +149,11 @@ impl Queue {
     /// Releases the results whose `keep_results` has passed.
     fn expire_results(&mut self, now: Millis) {
         let mut expired = Vec::new();
-        for (key, run) in self.runs.iter().filter(|(_, run)| !run.record.is_cleaned) {
+        for (key, run) in self
+            .runs
+            .iter()
+            .filter(|(_, run)| !run.record.is_cleaned && !self.is_held(run))
+        {
             let Some((seconds, (_, time))) = run.spec.keep_results.zip(run.record.finished) else {
                 continue;
             };

@@ -234,6 +234,13 @@ impl Queue {
 
         self.check_idle(&job)?;
         let mut run = retry(&self.runs[&key], options, lost)?;
+        if self.runs[&key].has_lost_changes() && !has_changes && !options.force {
+            return Err(RequestError::conflict(format!(
+                "a restore of the masters has lost the changes of an earlier retry of `{}`; repeat their flags, or pass \
+                 --force to use the backup's specification",
+                run.id()
+            )));
+        }
         // The earlier submission keeps the verdict that it had before the retry.
         let verdict = summary(&self.runs[&key]).verdict();
         for receipt in &mut run.record.receipts {

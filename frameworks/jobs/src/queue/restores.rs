@@ -22,6 +22,7 @@ use crate::Millis;
 use crate::cause::{self, Cause};
 use crate::indices::chunk_of;
 use crate::job_id::JobId;
+use crate::lost_retries::LostAttempt;
 use crate::run::{Run, RunRecord};
 use crate::spec::JobSpec;
 use crate::task_id::AttemptId;
@@ -30,11 +31,13 @@ const LOST_RUN: &str = "The backup lacks this unfinished run. To continue it wit
                         with `proffer job run FILE`. The backup kills its tasks.";
 const LOST_RETRY: &str = "The run was retried after the backup, or its id was used again. Its newer tasks keep running, \
                           and their results are not recorded. The backup kills them.";
+const RUNNING_RETRY: &str = "The run was retried after the backup. The hold ends when the retry's running tasks have \
+                             finished, and their results are adopted. The backup kills them.";
 const CHANGED_SCHEDULE: &str = "The schedule was created or changed after the backup. Submit its current file with \
                                 `proffer job run FILE`. The backup undoes that change.";
 const MAY_HAVE_RUN: &str = "Its `at_most_once` tasks may have run there, and with the backup they run again.";
 
-/// The time after a restore for which the results of lost runs stay. It is short, because nobody can clean them.
+/// The time after a restore for which the results of lost runs stay, even if their own lease ends earlier.
 const LOST_RESULTS_LEASE: Duration = Duration::from_secs(86_400);
 
 /// The run of an attempt.
@@ -104,7 +107,7 @@ impl Queue {
         self.restored.held.contains(&job.to_string())
     }
 
-    /// The lease for the results of an unknown run, if a restore has lost it. It does not run out while runs are held.
+    /// The minimum lease for the results of a run that a restore has lost. It does not run out while runs are held.
     pub(super) fn lost_run_lease(&self, now: Millis, submitted_ms: Millis) -> Option<Duration> {
         let Restored { lost_period, held, .. } = &self.restored;
         let age_ms = if held.is_empty() {
@@ -167,6 +170,8 @@ impl Queue {
     /// Adopts the reported attempts, and holds what differs. Returns the results that the caller must apply.
     pub(crate) fn adopt_reported(&mut self, now: Millis, restore: &mut Restore) -> Vec<TaskStatus> {
         let mut results = Vec::new();
+        // New keys must exceed the lost ones, including those that only a missing agent knows.
+        self.last_key = self.last_key.max(millis(restore.time()).unsigned_abs());
         // The comparison of a later run or retry replaces that of an earlier one.
         let mut comparisons = BTreeMap::new();
         for (run, attempts) in reported_runs(restore) {
@@ -194,6 +199,69 @@ impl Queue {
             }
         }
         results
+    }
+
+    fn is_lost_retry(&self, key: RunKey, label: LaunchLabel) -> bool {
+        label.key > key && label.submitted_ms == self.run(key).record.submitted_ms
+    }
+
+    /// Adopts the retries that the backup lacks. The results of [`Self::adopt_reported`] must be applied first.
+    pub(crate) fn adopt_retries(&mut self, now: Millis, restore: &Restore) {
+        for (reported, attempts) in reported_runs(restore) {
+            let Some((key, label)) = self.key_of(&reported.job, reported.number).zip(reported.label) else {
+                continue;
+            };
+            let is_running = attempts.values().any(|(_, record)| record.is_live())
+                && restore.is_held(&run_name(&reported.job, reported.number));
+            if is_running || !self.is_lost_retry(key, label) {
+                continue;
+            }
+
+            let ended_at = attempts.values().filter_map(|(_, record)| record.ended_at).max();
+            let spec = &self.run(key).spec;
+            let lost = Vec::from_iter(
+                attempts
+                    .values()
+                    .filter_map(|(id, record)| lost_attempt(spec, *id, record)),
+            );
+            self.adopt_retry(ended_at.map_or(now, millis), key, label.key, label.checksum, lost);
+        }
+    }
+
+    pub(super) fn adopt_retry(
+        &mut self,
+        ended_ms: Millis,
+        key: RunKey,
+        retry: RunKey,
+        checksum: u32,
+        mut attempts: Vec<LostAttempt>,
+    ) {
+        let run = self.run(key);
+        attempts.retain(|attempt| run.lacks_attempt(retry, attempt));
+        if attempts.is_empty() {
+            return;
+        }
+        tracing::warn!(
+            job = run.id(),
+            tasks = attempts.len(),
+            "adopting a retry that the backup lacks"
+        );
+        let ended_ms = run.record.finished.map_or(ended_ms, |(_, time)| time.max(ended_ms));
+
+        // The adoption can both empty and add chunks.
+        self.mark_progress_dirty(key);
+        self.run_mut(key).adopt_retry(retry, checksum, &attempts);
+        self.mark_progress_dirty(key);
+        self.finish_run_if_done(ended_ms, key);
+    }
+
+    fn mark_progress_dirty(&mut self, key: RunKey) {
+        let run = &self.runs[&key];
+        for (step, (progress, spec)) in run.steps.iter().zip(&run.spec.steps).enumerate() {
+            let chunks = progress.stored_chunks(spec).into_iter();
+            self.dirty.extend(chunks.map(|chunk| Key::Tasks(key, step, chunk)));
+        }
+        self.dirty.insert(Key::Run(key));
     }
 
     /// Holds the work with an outdated secret, and the `at_most_once` work that a missing agent may have done. Then
@@ -265,6 +333,13 @@ impl Queue {
             return Some(Comparison::Differs(LOST_RUN.to_owned()));
         };
 
+        if reported.label.is_some_and(|label| self.is_lost_retry(key, label)) {
+            return Some(if is_live {
+                Comparison::Differs(RUNNING_RETRY.to_owned())
+            } else {
+                Comparison::Same
+            });
+        }
         let submitted_ms = self.run(key).record.submitted_ms;
         if reported
             .label
@@ -362,6 +437,26 @@ fn reported_runs(restore: &Restore) -> BTreeMap<ReportedRun, Attempts<'_>> {
         runs.entry(run).or_default().insert((id.step, id.index), (id, record));
     }
     runs
+}
+
+fn lost_attempt(spec: &JobSpec, id: AttemptId<'_>, record: &TaskRecord) -> Option<LostAttempt> {
+    let outcome = match record.status().and_then(cause::outcome) {
+        Some(outcome) => outcome,
+        None if record.task.state() == TaskState::TaskFinished => Ok(()),
+        None if record.task.state().is_terminal() => Err(Cause::Failed),
+        None => Err(Cause::Cancelled),
+    };
+    Some(LostAttempt {
+        step: spec.steps.iter().position(|step| step.name == id.step)?,
+        index: id.index,
+        suffix: id.suffix.to_owned(),
+        agent_id: record.task.agent_id.value.clone(),
+        outcome,
+        manifest: record
+            .status()
+            .and_then(crate::outputs::manifest)
+            .filter(|_| outcome.is_ok()),
+    })
 }
 
 /// The terminal status. The masters may know a task's final state before its update.

@@ -41,6 +41,7 @@ impl Queue {
                 ledger::parse_group(group).and_then(|(.., submitted_ms)| self.lost_run_lease(now, submitted_ms));
             return Expectation {
                 lease: lease.unwrap_or_default(),
+                is_minimum: lease.is_some(),
                 ..Expectation::default()
             };
         };
@@ -48,6 +49,7 @@ impl Queue {
         let lease = ledger::lease(now, run.record.finished.map(|(_, time)| time));
         Expectation {
             lease: if run.record.is_cleaned { Duration::ZERO } else { lease },
+            is_minimum: self.is_held(run),
             tasks: run.output_count() + run.discarded_count(),
             revision: Revision {
                 key,
@@ -64,7 +66,10 @@ impl Queue {
         let Some(key) = self.find_group(group) else {
             return Vec::new();
         };
-        if self.run(key).record.is_cleaned {
+        let is_cleaned = self.run(key).record.is_cleaned;
+        // After a restore of the masters, an unknown attempt may be newer than the stored state.
+        let is_restored = self.run(key).record.submitted_ms < self.restored.lost_period.end;
+        if is_cleaned && !is_restored {
             return task_ids;
         }
         let mut obsolete = Vec::new();
@@ -79,12 +84,14 @@ impl Queue {
                 .discarded
                 .get(&id.index)
                 .is_some_and(|suffix| suffix == id.suffix);
-            // After a restore of the masters, the run may yet adopt an attempt that it does not know.
-            let was_discarded_earlier = progress.discarded.contains_key(&id.index)
-                && !self.is_active(task_id)
-                && self.restored.lost_period.is_empty();
-            match progress.sandboxes.get(&id.index) {
-                _ if is_discarded || was_discarded_earlier => obsolete.push(task_id.clone()),
+            let place = progress.sandboxes.get(&id.index);
+            let is_known = is_discarded || place.is_some_and(|(suffix, _)| suffix == id.suffix);
+            if is_restored && !is_known {
+                continue;
+            }
+            let was_discarded_earlier = progress.discarded.contains_key(&id.index) && !self.is_active(task_id);
+            match place {
+                _ if is_cleaned || is_discarded || was_discarded_earlier => obsolete.push(task_id.clone()),
                 Some((suffix, _)) if suffix != id.suffix => obsolete.push(task_id.clone()),
                 Some((suffix, holder)) if holder != agent_id => {
                     let place = (suffix.clone(), agent_id.to_owned());

@@ -486,6 +486,47 @@ async fn no_batch_task_runs_twice_and_no_run_id_is_used_again() -> anyhow::Resul
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run master"]
+async fn the_outputs_of_retries_after_the_backup_are_adopted() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_retries", JOBS, "job ls").await?;
+    for (name, word) in [("done", "old"), ("failed", "bad"), ("slow", "old")] {
+        let spec = format!(
+            "name: {name}\ncpus: 0.1\nmem: 32\noutputs: o\nenv: {{WORD: {word}}}\n\
+             command: echo $WORD | tee o >> DIR/{name}; while [ -e DIR/pause ]; do sleep 0.1; done; test $WORD != bad"
+        );
+        site.write("job.yaml", &spec)?;
+        site.run("job run DIR/job.yaml").await?;
+        let waited = site.run(&format!("job wait {name}.1 --within 30")).await;
+        ensure!(waited.is_ok() == (word == "old"), "{waited:?}");
+    }
+    site.run("masters backup DIR/backup").await?;
+    for name in ["done", "failed"] {
+        site.run(&format!("job retry {name} --index 0 --env WORD=new")).await?;
+        site.run(&format!("job wait {name}.1 --within 30")).await?;
+    }
+    site.write("pause", "")?;
+    site.run("job retry slow --index 0 --env WORD=new").await?;
+    site.wait_for_words("slow", "old new").await?;
+
+    site.restore().await?;
+    site.wait_for_holds(&["jobs/lab/slow.1"]).await?;
+    std::fs::remove_file(site.shared.join("pause"))?;
+    site.wait_for_holds(&[]).await?;
+    site.restart().await?;
+    for name in ["done", "failed", "slow"] {
+        site.run(&format!("job wait {name}.1 --within 30")).await?;
+        site.eventually(&format!("job download {name}.1 --to DIR/{name}-out"))
+            .await?;
+        ensure!(site.words(&format!("{name}-out/o")) == "new", "{name}");
+    }
+    let repeated = site.run("job retry done --index 0").await;
+    let refusal = repeated.err().context("the retry has used the backup's variables")?;
+    ensure!(refusal.to_string().contains("repeat their flags"), "{refusal}");
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn schedules_repeat_no_time() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("restored_schedules", JOBS, "job ls").await?;

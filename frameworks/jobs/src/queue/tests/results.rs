@@ -111,10 +111,27 @@ fn the_stored_state_of_results_opens_whole() {
 }
 
 #[test]
-fn the_results_of_a_run_that_a_restore_has_lost_stay_for_a_day() {
+fn the_results_of_a_run_that_a_restore_has_lost_keep_their_lease_and_stay_at_least_a_day() {
     let mut queue = Queue::default();
     queue.restored.lost_period = 10..20;
     let is_kept = |now, group| !queue.expectation(now, group).lease.is_zero();
     assert!(is_kept(MINUTE, "lost.1@15"));
     assert!(!is_kept(MINUTE, "removed.1@5") && !is_kept(1441 * MINUTE, "lost.1@15"));
+    assert!(queue.expectation(1441 * MINUTE, "lost.1@15").is_minimum);
+    assert!(!queue.expectation(MINUTE, "removed.1@5").is_minimum);
+}
+
+#[test]
+fn after_a_restore_only_known_outputs_are_deleted() {
+    let mut world = World::with("name: j, command: x, outputs: o");
+    world.succeed();
+    let obsolete = |queue: &mut Queue| {
+        let tasks = vec!["j.1.main.0.0".to_owned(), "j.1.main.0.other".to_owned()];
+        queue.reconcile_outputs("a1", "j.1@0", tasks)
+    };
+    assert_eq!(obsolete(&mut world.queue), ["j.1.main.0.other"]);
+    world.queue.restored.lost_period = 10..20;
+    assert!(obsolete(&mut world.queue).is_empty());
+    world.queue.release_results(1);
+    assert_eq!(obsolete(&mut world.queue), ["j.1.main.0.0"]);
 }

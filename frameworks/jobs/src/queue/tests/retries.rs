@@ -1,6 +1,7 @@
 //! `job retry`, `max_failures` and the cancellation of single tasks.
 
 use super::*;
+use crate::lost_retries::LostAttempt;
 use crate::selection::Selection;
 
 const PIPELINE: &str = "name: j, steps: [{name: a, command: x, array: [p, q, r], outputs: out},
@@ -19,6 +20,27 @@ impl World {
     fn drain(&mut self, failing: &str) -> String {
         let rounds = std::iter::from_fn(|| Some(self.round(fail(failing))).filter(|tasks| !tasks.is_empty()));
         Vec::from_iter(rounds).join(", ")
+    }
+
+    /// Reports an attempt of a lost retry that has changed the first run, and fails over.
+    fn report_retry(&mut self, retry: RunKey, step: &str, index: u32, outcome: Outcome) {
+        let attempt = LostAttempt {
+            step: self
+                .queue
+                .run(1)
+                .spec
+                .steps
+                .iter()
+                .position(|spec| spec.name == step)
+                .unwrap(),
+            index,
+            suffix: format!("retry{retry}"),
+            agent_id: "a2".to_owned(),
+            outcome,
+            manifest: None,
+        };
+        self.queue.adopt_retry(self.now, 1, retry, 0, vec![attempt]);
+        self.fail_over_after(usize::MAX);
     }
 
     fn cancel_tasks(&mut self, id: &str, selection: Value) -> String {
@@ -254,4 +276,58 @@ fn a_retried_run_with_cancelled_tasks_and_a_paused_schedule_are_read() {
     assert_eq!(progress.manifests[&1], "0123456789abcdef");
     assert_eq!(world.round(|_| Ok(())), "work.5");
     assert!(world.status("hourly").schedule.unwrap().paused);
+}
+
+#[test]
+fn a_refused_retry_names_the_flags_that_repeat_a_step() {
+    let mut world = World::with(PIPELINE);
+    world.drain("");
+    let refusal = world.retry_with("j", json!({ "tasks": { "step": "b" } }), &[]);
+    assert!(refusal.unwrap_err().contains("`--step b --index 0`"));
+    let selection = json!({ "tasks": { "step": "b", "indices": "0" } });
+    world.retry_with("j", selection, &[]).unwrap();
+    assert_eq!(world.drain(""), "b.0, c.0");
+}
+
+#[test]
+fn lost_retries_are_adopted_in_any_order() {
+    let mut reports = [
+        (2, "a", 1, Ok(())),
+        (2, "b", 0, FAILED),
+        (3, "a", 1, FAILED),
+        (3, "a", 1, Ok(())),
+        (3, "b", 0, Ok(())),
+        (3, "c", 0, Ok(())),
+    ];
+    for round in 0..2 * reports.len() {
+        reports.rotate_left(1);
+        if round == reports.len() {
+            reports.reverse();
+        }
+        let mut world = World::with(PIPELINE);
+        world.drain("a.1");
+        for _ in 0..2 {
+            for (retry, step, index, outcome) in reports {
+                world.report_retry(retry, step, index, outcome);
+            }
+            assert_eq!(world.summary("j"), "succeeded: 6 succeeded", "{reports:?}");
+            assert_eq!(world.queue.run(1).steps[0].sandboxes[&1].0, "retry3", "{reports:?}");
+        }
+    }
+}
+
+#[test]
+fn the_rest_of_a_lost_retry_does_not_run_without_its_changes() {
+    for options in [json!({ "force": true }), json!({ "fields": { "argv": ["y"] } })] {
+        let mut world = World::with(PIPELINE);
+        world.drain("");
+        world.report_retry(3, "a", 1, Ok(()));
+        // This result comes from earlier inputs.
+        world.report_retry(2, "b", 0, Ok(()));
+        assert_eq!(world.queue.run(1).state(), RunState::Cancelled);
+        assert_eq!(world.drain(""), "");
+        assert!(world.retry("j").unwrap_err().contains("repeat their flags"));
+        world.retry_with("j", options, &[]).unwrap();
+        assert_eq!(world.drain(""), "b.0, c.0");
+    }
 }
