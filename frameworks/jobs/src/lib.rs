@@ -35,7 +35,6 @@ mod http_api;
 mod imports;
 mod indices;
 mod job_id;
-mod lost_retries;
 mod metrics;
 pub mod outputs;
 mod program;

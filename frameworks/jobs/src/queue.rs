@@ -26,6 +26,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use proffer_sdk::state::Capacity;
 
+pub(crate) use crate::run::RunKey;
 pub(crate) use history::STORED_JOBS;
 pub(crate) use names::Target;
 pub(crate) use overview::{Failure, Overview};
@@ -42,9 +43,6 @@ use crate::schedule::Schedule;
 use crate::spec::{JobSpec, Overlap, StepSpec, UploadId};
 use crate::status::StepState;
 use crate::task_id::AttemptId;
-
-/// The sequence number of a run among all runs of the scheduler, in order of submission. A retry assigns a new one.
-pub(crate) type RunKey = u64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Queue {

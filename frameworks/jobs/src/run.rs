@@ -1,17 +1,18 @@
 //! One run of a job: the states of its steps, its cancellation and its result.
 
+pub(crate) mod lost_retries;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use proffer_proto::internal::restore::checksum;
 use serde::{Deserialize, Serialize};
 
+use self::lost_retries::LostRetry;
 use crate::Millis;
 use crate::agent_failures::AgentFailures;
 use crate::cause::{Cause, Outcome};
-use crate::lost_retries::LostRetry;
 use crate::progress::Progress;
-use crate::queue::RunKey;
 use crate::receipt::Receipt;
 use crate::spec::{Condition, JobSpec};
 use crate::status::{RunState, StepState};
@@ -33,6 +34,9 @@ const CHUNK_BYTES: u64 = 256;
 
 /// The approximate stored size of a range of cancelled tasks.
 pub(crate) const RANGE_BYTES: u64 = 8;
+
+/// The sequence number of a run among all runs of the scheduler, in order of submission. A retry assigns a new one.
+pub(crate) type RunKey = u64;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
@@ -109,7 +113,7 @@ impl Run {
         self.spec = Arc::new(spec);
     }
 
-    pub(crate) fn invalidate_size(&mut self) {
+    fn invalidate_size(&mut self) {
         self.used_size = OnceLock::new();
     }
 

@@ -22,7 +22,7 @@ use crate::Millis;
 use crate::cause::{self, Cause};
 use crate::indices::chunk_of;
 use crate::job_id::JobId;
-use crate::lost_retries::LostAttempt;
+use crate::run::lost_retries::LostAttempt;
 use crate::run::{Run, RunRecord};
 use crate::spec::JobSpec;
 use crate::task_id::AttemptId;

@@ -1,7 +1,7 @@
 //! `job retry`, `max_failures` and the cancellation of single tasks.
 
 use super::*;
-use crate::lost_retries::LostAttempt;
+use crate::run::lost_retries::LostAttempt;
 use crate::selection::Selection;
 
 const PIPELINE: &str = "name: j, steps: [{name: a, command: x, array: [p, q, r], outputs: out},

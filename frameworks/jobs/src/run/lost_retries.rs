@@ -7,10 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::{Run, RunKey};
 use crate::cause::Outcome;
 use crate::indices::Indices;
-use crate::queue::RunKey;
-use crate::run::Run;
 use crate::status::StepState;
 
 /// The adopted part of a retry.
