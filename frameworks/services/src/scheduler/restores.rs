@@ -313,7 +313,12 @@ impl Services {
         let role = after.current.spec.role_or(self.roles.own());
         let is_owner = newest.is_none_or(|task| task.record.role.as_deref() == Some(role));
         let states_intent = matches!(request.change, Change::Spec(_) | Change::Scale(_)) && request.is_from_user();
-        if !states_intent || !is_owner || is_from_backup && !is_running {
+        // A request that names the backup's version has edited that, and so would undo the later changes.
+        let newest_version = newest.and_then(|task| Some(task.label.as_ref()?.version));
+        let edits_backup = request
+            .expected
+            .is_some_and(|base| base > 0 && Some(base) < newest_version);
+        if !states_intent || !is_owner || (is_from_backup || edits_backup) && !is_running {
             return Err(RequestError::conflict(format!(
                 "`{id}` is held after a restore, and this change would replace its tasks; submit its current file or \
                  package options, or accept the backup as `proffer status` describes"

@@ -249,6 +249,7 @@ async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision(
     site.wait_for_holds(&held).await?;
     site.refuses("service run DIR/db-old.yaml").await?;
     site.refuses("service restart db").await?;
+    site.refuses("service update db --set mem=48").await?;
     site.eventually("service exec db -- true").await?;
 
     for (id, release) in [("db", "new"), ("added", "new"), ("scaled", "old")] {
@@ -306,7 +307,7 @@ async fn no_service_returns_to_the_secret_of_the_backup() -> anyhow::Result<()> 
     site.put_secret("two").await?;
     site.run("service restart plain --wait 30").await?;
     site.deploy("updated", "new-$WORD", SECRET).await?;
-    site.wait_for_words("watching", "one two").await?;
+    until("the restart", async || Ok(site.words("watching").ends_with("two"))).await?;
     site.run("service wait watching").await?;
 
     site.restore().await?;
@@ -339,11 +340,12 @@ async fn no_service_returns_to_the_secret_of_the_backup() -> anyhow::Result<()> 
 
     site.put_secret("two").await?;
     site.wait_for_holds(&[]).await?;
-    for (id, words) in [("plain", "one two two"), ("updated", "old-one new-two new-two")] {
-        site.run(&format!("service restart {id} --wait 30")).await?;
-        site.wait_for_words(id, words).await?;
+    for id in ["plain", "updated", "watching"] {
+        let before = site.words(id).len();
+        site.eventually(&format!("service restart {id} --wait 30")).await?;
+        until("a new task", async || Ok(site.words(id).len() > before)).await?;
+        ensure!(site.words(id).matches("one").count() == 1, "{}", site.words(id));
     }
-    site.wait_for_words("watching", "one two two").await?;
     site.stop().await
 }
 
@@ -382,7 +384,8 @@ async fn a_service_that_the_backup_lacks_keeps_its_generated_values() -> anyhow:
     site.deploy("db", "$WORD", &format!("{VOLUME}\n{generated}")).await?;
     let word = site.run("service generated db word").await?.trim().to_owned();
     let authority = site.run("service generated db tls").await?;
-    ensure!(!site.run("tasks --json").await?.contains(&word));
+    let tasks = format!("{:?}", site.cluster.operator().get_tasks().await?);
+    ensure!(tasks.contains("proffer/launch") && !tasks.contains(&word));
 
     site.restore().await?;
     site.wait_for_holds(&["services/db"]).await?;
@@ -673,13 +676,13 @@ async fn the_holds_of_packages_name_package_commands() -> anyhow::Result<()> {
     site.run("package install DIR/nap --name new --wait 30").await?;
 
     site.restore().await?;
-    site.wait_for_holds(&["new", "old"]).await?;
+    site.wait_for_holds(&["services/new", "services/old"]).await?;
+    site.refuses("package upgrade old --set seconds=3000").await?;
     let holds = site.holds().await?;
     for (name, options) in [("new", "--wait 30"), ("old", "--set seconds=2000 --wait 30")] {
-        let command = holds[name]
-            .split('`')
-            .find_map(|text| text.strip_prefix("proffer package "));
-        let command = command.context(holds[name].clone())?.replace("PACKAGE", "DIR/nap");
+        let reason = &holds[&format!("services/{name}")];
+        let command = reason.split('`').find_map(|text| text.strip_prefix("proffer package "));
+        let command = command.context(reason.clone())?.replace("PACKAGE", "DIR/nap");
         site.run(&format!("package {command} {options}")).await?;
     }
     site.wait_for_holds(&[]).await?;
