@@ -419,6 +419,8 @@ def test_a_single_server_stops_for_neither_a_typo_nor_a_drain(start_site):
         ("wrok_mem", "8MB", "unrecognized configuration parameter"),
         ("shared_preload_libraries", "missing", "could not access file"),
         ("wal_level", "minimal", "WAL streaming"),
+        ("session_preload_libraries", "missing", "could not access file"),
+        ("max_connections", "100000", "the settings need .* MiB of shared memory"),
     ]:
         with pytest.raises(RuntimeError, match=f"was rejected: {reason}"):
             site.upgrade("postgres", settings={name: value})
@@ -430,6 +432,29 @@ def test_a_single_server_stops_for_neither_a_typo_nor_a_drain(start_site):
     site.operator("agents", "reactivate", server.host)
     site.wait_ready("postgres", 1, without=server.task)
     assert Database(site).run("show work_mem") == "4MB"
+
+
+def test_settings_are_rejected_or_work_whichever_server_restarts_first(start_site):
+    site = start_site(agents=2, images=[STAND_IN])
+    site.install("postgres", standby=True, **MEDIUM)
+    database = Database(site)
+    old = tasks(site)
+    for name, value, reason in [
+        ("ssl", "on", "could not load server certificate"),
+        ("max_wal_senders", 0, "max_wal_senders must be at least 2"),
+    ]:
+        with pytest.raises(RuntimeError, match=f"was rejected: {reason}"):
+            site.upgrade("postgres", settings={name: value})
+    assert tasks(site) == old
+
+    site.upgrade("postgres", settings={"max_connections": 120, "max_locks_per_transaction": 32})
+    old = tasks(site)
+    database.action("promote", "--set=instance=1")
+    site.wait_ready("postgres", 2, without=old[0])
+    site.upgrade("postgres", settings={"max_connections": 50, "max_locks_per_transaction": 128})
+    assert database.run("show max_connections", "show max_locks_per_transaction").split() == ["50", "128"]
+    database.run("create table notes as select 'replayed'")
+    wait_for("the standby to replay", lambda: database.try_run("table notes", url=database.of_instance(0)))
 
 
 def test_clients_follow_the_primary_through_an_upgrade_rollbacks_and_drains(start_site):

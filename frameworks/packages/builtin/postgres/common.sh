@@ -29,7 +29,9 @@ die() {
 query() {
   local host=$1 port=$2 statement arguments=()
   for statement in "${@:3}"; do arguments+=(-c "$statement"); done
-  PGDATABASE=${PGDATABASE:-postgres} psql -XqAtw -F ' ' -v ON_ERROR_STOP=1 -h "$host" -p "$port" "${arguments[@]}"
+  # A standby refuses serializable transactions, which the settings may make the default.
+  PGOPTIONS="${PGOPTIONS:-} -c default_transaction_isolation=read\\ committed" \
+    PGDATABASE=${PGDATABASE:-postgres} psql -XqAtw -F ' ' -v ON_ERROR_STOP=1 -h "$host" -p "$port" "${arguments[@]}"
 }
 
 sql() {

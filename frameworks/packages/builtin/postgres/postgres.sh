@@ -12,6 +12,8 @@ source "$MESOS_SANDBOX/common.sh"
 
 # The number of seconds without its standby after which a primary becomes read-only.
 GRACE=5
+# The number of seconds for which a standby with too low limits waits for an update to restart it.
+PAUSE_MAX=30
 # The exit code with which the readiness check reports the primary.
 READY_AS_PRIMARY=197
 UNVERIFIED="the servers have not been ready together since the masters were restored or the standby was set up"
@@ -51,7 +53,7 @@ peer_age() {
   local lineage timeline own
   read -r lineage timeline <<<"$(peer_history)"
   own=$(pg_controldata data/postgres | sed -n "s/^Latest checkpoint's TimeLineID: *//p")
-  [[ $lineage == "$(<data/postgres/lineage)" && -n $own ]] || return 0
+  [[ $timeline && $lineage == "$(<data/postgres/lineage)" && -n $own ]] || return 0
   if ((16#$timeline > own)); then
     echo newer
   elif ((16#$timeline < own)); then
@@ -178,6 +180,27 @@ configure_instance() {
   fi
 }
 
+# Prints the limits that a standby must not have below its primary's, with the values that it has last replayed.
+primary_limits() {
+  pg_controldata data/postgres | sed -n 's/_xact/_transaction/; s/^\(max_[a-z_]*\) setting: */\1 /p'
+}
+
+# Prints the flags that raise a standby's limits to its primary's, so that an update may restart either server first.
+raised_limits() {
+  local name value
+  primary_limits | while read -r name value; do
+    if (($(postgres -C "$name" -D data/postgres -c config_file=postgresql.conf) < value)); then echo "--$name=$value"; fi
+  done
+}
+
+has_lower_limits() {
+  local name value
+  while read -r name value; do
+    [[ $(sql "select current_setting('$name')::int < $value") == t ]] && return
+  done < <(primary_limits)
+  return 1
+}
+
 standby_settings() {
   echo "synchronous_standby_names = '$(cat data/synchronous 2>/dev/null)'"
   echo "default_transaction_read_only = $1"
@@ -214,7 +237,12 @@ watch_standby() {
 
 # One round on a standby.
 watch_primary() {
-  local state archived
+  local is_paused=$1 state archived
+  if [[ $is_paused == f ]]; then
+    last_replayed=$SECONDS
+  elif ((SECONDS - last_replayed >= PAUSE_MAX)) && has_lower_limits; then
+    die "the primary has higher limits, such as max_connections: restarting to adopt them"
+  fi
   read -r state archived <<<"$(standby_state)"
   if [[ $state == dropped ]]; then
     rm -f data/promotable && sync data
@@ -234,27 +262,28 @@ watch_primary() {
 }
 
 watch() {
-  local last_seen=$SECONDS is_fenced=false catch_up='' released='' in_recovery has_slot streaming
+  local last_seen=$SECONDS last_replayed=$SECONDS is_fenced=false catch_up='' released='' in_recovery is_paused has_slot streaming
   # The server must not outlive this loop.
   trap 'kill -INT $$' EXIT
   set +e
   while sleep 1; do
-    read -r in_recovery has_slot streaming <<<"$(sql "
-      select pg_is_in_recovery(),
+    read -r in_recovery is_paused has_slot streaming <<<"$(sql "
+      select pg_is_in_recovery(), case when pg_is_in_recovery() then pg_is_wal_replay_paused() else false end,
              exists (select from pg_replication_slots where slot_name = '$(cat data/synchronous 2>/dev/null)'),
              (select min(slot_name::text) from pg_replication_slots join pg_stat_replication on pid = active_pid
               where slot_name like 'proffer_standby_%' and application_name = slot_name and state = 'streaming')" 2>/dev/null)"
     case $in_recovery in
       f) watch_standby "$has_slot" "$streaming" ;;
-      t) watch_primary ;;
+      t) watch_primary "$is_paused" ;;
     esac
   done
 }
 
 # As process 1, PostgreSQL would adopt the orphans of checks and actions, and treat a killed one as a crashed backend.
 serve() {
-  local server
-  (trap - INT && exec postgres -D "$PWD/data/postgres" -c config_file="$PWD/postgresql.conf") &
+  local server limits=()
+  if [[ -e data/postgres/standby.signal ]]; then mapfile -t limits < <(raised_limits); fi
+  (trap - INT && exec postgres -D "$PWD/data/postgres" -c config_file="$PWD/postgresql.conf" "${limits[@]}") &
   server=$!
   trap 'kill -INT "$server" || true' INT TERM
   # A signal interrupts `wait`.
@@ -308,6 +337,7 @@ ready() {
     [[ -e data/promotable || $(peer "select current_setting('proffer.with_standby', true) is null") == t ]] ||
       die "it has not caught up with $SERVICE.$other"
   elif [[ -e data/synchronous && $is_confirmed == f ]]; then
+    if is_leaving || is_superseded; then die "$SERVICE.$other takes over as the primary"; fi
     die "it cannot commit without its standby; if $SERVICE.$other is lost, run \`proffer package run $SERVICE detach\`"
   elif [[ $read_only == on ]]; then
     die "it is read-only: default_transaction_read_only is on"
