@@ -1,5 +1,7 @@
 """Runtimes that size themselves by the limits of their container."""
 
+from pathlib import Path
+
 from homes import home
 
 LIMIT = 512 << 20
@@ -18,4 +20,8 @@ def test_a_jvm_node_and_dask_find_their_limits(start_cluster):
     assert int(run("node", "-p", "process.constrainedMemory()")) == LIMIT
 
     script = "import dask.system, distributed.system; print(dask.system.CPU_COUNT, distributed.system.MEMORY_LIMIT)"
-    assert run(home("dask") / "bin/python", "-c", script).split() == ["1", str(LIMIT)]
+    cpus, memory = run(home("dask") / "bin/python", "-c", script).split()
+    assert int(memory) == LIMIT
+    # With cgroup v1, Dask reads the quota only where `cpu` and `cpuacct` share a hierarchy, as they do under systemd.
+    if ":cpu:" not in Path("/proc/self/cgroup").read_text():
+        assert int(cpus) == 1
