@@ -149,11 +149,10 @@ impl Queue {
     /// Releases the results whose `keep_results` has passed.
     fn expire_results(&mut self, now: Millis) {
         let mut expired = Vec::new();
-        for (key, run) in self
-            .runs
-            .iter()
-            .filter(|(_, run)| !run.record.is_cleaned && !self.is_held(run))
-        {
+        for (key, run) in &self.runs {
+            if run.record.is_cleaned || self.is_held(run) {
+                continue;
+            }
             let Some((seconds, (_, time))) = run.spec.keep_results.zip(run.record.finished) else {
                 continue;
             };
