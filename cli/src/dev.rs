@@ -82,8 +82,7 @@ impl DevArgs {
 
     /// Returns the default user of the schedulers' tasks, or `None` if tasks may run as root.
     fn task_user(&self) -> Option<&'static str> {
-        let is_container_root = preflight::is_rootless() && rustix::process::geteuid().is_root();
-        (!self.allow_root_tasks && !is_container_root).then_some(TASK_USER)
+        (!self.allow_root_tasks && !rootless::is_container_root()).then_some(TASK_USER)
     }
 }
 

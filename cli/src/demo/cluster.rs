@@ -163,7 +163,7 @@ impl DemoCluster {
             names: &["jobs"],
             program: &self.program,
             directory: &self.directory,
-            user: Some(USER),
+            user: (!rootless::is_container_root()).then_some(USER),
             dns: None,
             is_rootless: self.is_rootless,
         };

@@ -5,11 +5,17 @@ use std::path::{Path, PathBuf};
 
 use proffer_files::modes;
 use proffer_identity::administrators;
-use proffer_sdk::internal::local::{ClusterProcesses, LocalError};
+use proffer_sdk::internal::local::{ClusterProcesses, LocalError, is_rootless};
 
 use crate::exit::Failure;
 
 const NO_HOME: &str = "this user has no home directory; set HOME or XDG_STATE_HOME to a directory of its own";
+
+/// Returns true for the root of an unprivileged container. All its tasks run as root, so their schedulers need the
+/// permission for that.
+pub(crate) fn is_container_root() -> bool {
+    is_rootless() && rustix::process::geteuid().is_root()
+}
 
 /// Returns a path in the user's state directory.
 pub(crate) fn state_path(name: &str) -> Result<PathBuf, Failure> {
