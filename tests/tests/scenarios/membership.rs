@@ -21,6 +21,10 @@ async fn start_scheduler(
     let masters = cluster.addresses();
     let args = ["services", "--role=web", "--user=nobody", "--dns=127.0.0.1:0"];
     let mut spec = scheduler::spec(cluster, &masters, name, &args);
+    // As under its unit, a restarted scheduler keeps its address, by which the masters know it.
+    spec.args.retain(|arg| !arg.starts_with("--control="));
+    spec.args
+        .push(format!("--control=127.0.0.1:{}", proffer_tests::cluster::free_port()?));
     spec.environment = vec![(CREDENTIAL_VARIABLE.to_owned(), credential.to_owned())];
     if has_state_directory {
         let directory = spec.directory.display().to_string();

@@ -264,7 +264,7 @@ async fn a_wait_follows_a_changed_secret_after_an_old_rollback() -> anyhow::Resu
 
     // With an unready instance, the service's verdict is pending before the secret changes.
     expect(anna, "service exec web.0 -- rm ready", 0, &[]).await?;
-    let is_unready = async || Ok(anna.json(&["service", "ls"]).await?[0]["ready"] == 0);
+    let is_unready = async || Ok(anna.json(&["service", "show", "web"]).await?[0]["ready"] == false);
     until("an unready instance", is_unready).await?;
     expect(anna, "service wait web", 1, &["version 2 was rolled back"]).await?;
 

@@ -46,6 +46,10 @@ async fn running_work_is_not_stopped_for_refused_tasks(teams: &Teams) -> anyhow:
     ensure!(warns(&set[..4]).await?);
 
     let changed = teams.file("changed.yaml", &format!("{service}env: {{A: b}}"))?;
+    let stream = teams.file(
+        "clicks.yaml",
+        &format!("name: clicks\n{fields}program: [sleep, '2000']"),
+    )?;
     let job = teams.file("big.yaml", &format!("name: big\n{fields}command: 'true'"))?;
     for args in [
         &["service", "plan", &changed][..],
