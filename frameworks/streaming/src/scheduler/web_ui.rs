@@ -105,6 +105,7 @@ fn sample(at_s: u64, job: &JobStatus, details: &JobDetails) -> Sample {
         at_s,
         restarts: job.restarts,
         is_down: matches!(job.phase, JobPhase::Waiting | JobPhase::Starting),
+        is_waiting: job.phase == JobPhase::Waiting,
         is_stalled: job.phase == JobPhase::Running && details.migration.is_none() && is_commit_overdue(job),
         version: job.versions.version,
         lag_ms: lag_ms(report),

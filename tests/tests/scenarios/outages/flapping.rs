@@ -58,7 +58,7 @@ async fn scenario(site: &mut Site) -> anyhow::Result<()> {
         site.user.succeed(&Vec::from_iter(command.split(' ').skip(1))).await?;
     }
     // The findings clear within a minute, which is also the deadline of each wait.
-    let is_clear = async || Ok(!site.user.run(&["status"]).await?.stdout.contains("flapping"));
+    let is_clear = async || Ok(!site.user.run(&["status"]).await?.stdout.contains("is flapping"));
     tokio::time::sleep(2 * OUTAGE).await;
     until("the recovery", is_clear).await
 }

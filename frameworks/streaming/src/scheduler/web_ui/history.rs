@@ -27,6 +27,8 @@ pub(super) struct Sample {
     pub(super) restarts: u64,
     /// True while the job is waiting or starting.
     pub(super) is_down: bool,
+    /// True while the job waits for workers.
+    pub(super) is_waiting: bool,
     /// True while the job is running, but its next commit is overdue.
     pub(super) is_stalled: bool,
     pub(super) version: u64,
@@ -48,9 +50,11 @@ pub(super) struct JobHistory {
     restarts: VecDeque<(Instant, u64)>,
     /// The restart count before the current downtime.
     restarts_before_downtime: u64,
-    /// The failures and stalls of `version`. A first start, an update and a rescale are not among them.
+    /// The failures, stalls and waits for workers of `version`. A first or planned start is not among them.
     downtime: Downtime,
     version: u64,
+    /// True once `version` has run.
+    has_run: bool,
     last_point_at: Option<Instant>,
     history: ChartPoints,
     snapshots: VecDeque<CommittedSnapshot>,
@@ -65,6 +69,7 @@ impl JobHistory {
             restarts_before_downtime: u64::MAX,
             downtime: Downtime::default(),
             version: 0,
+            has_run: false,
             last_point_at: None,
             history: ChartPoints::default(),
             snapshots: VecDeque::new(),
@@ -91,9 +96,12 @@ impl JobHistory {
         if self.version != job.version {
             self.version = job.version;
             self.downtime = Downtime::default();
+            self.has_run = false;
         }
-        self.downtime
-            .observe(now.into_std(), job.is_stalled || self.has_not_recovered());
+        self.has_run |= !job.is_down;
+        // A worker that is asked to leave stops its job cleanly, which counts as no restart.
+        let is_out = job.is_stalled || self.has_not_recovered() || self.has_run && job.is_waiting;
+        self.downtime.observe(now.into_std(), is_out);
         if let Some(snapshot) = job.snapshot
             && self.snapshots.back().is_none_or(|last| last.epoch != snapshot.epoch)
         {
@@ -232,6 +240,11 @@ mod tests {
         }));
         assert!(is_flapping(|_, is_stalled| Sample {
             is_stalled,
+            ..Sample::default()
+        }));
+        assert!(is_flapping(|_, is_down| Sample {
+            is_down,
+            is_waiting: is_down,
             ..Sample::default()
         }));
         assert!(!is_flapping(|_, is_down| Sample {
