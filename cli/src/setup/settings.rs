@@ -121,11 +121,11 @@ fn lines(program: Program, goal: &Goal, machine: &Machine) -> Vec<String> {
 
 fn example(program: Program) -> &'static str {
     match program {
-        Program::Master => include_str!("../../../docs/systemd/master.toml"),
-        Program::Agent => include_str!("../../../docs/systemd/agent.toml"),
-        Program::Services => include_str!("../../../docs/systemd/services.toml"),
-        Program::Jobs => include_str!("../../../docs/systemd/jobs.toml"),
-        Program::Streaming => include_str!("../../../docs/systemd/streaming.toml"),
+        Program::Master => include_str!("../../../packaging/settings/master.toml"),
+        Program::Agent => include_str!("../../../packaging/settings/agent.toml"),
+        Program::Services => include_str!("../../../packaging/settings/services.toml"),
+        Program::Jobs => include_str!("../../../packaging/settings/jobs.toml"),
+        Program::Streaming => include_str!("../../../packaging/settings/streaming.toml"),
     }
 }
 

@@ -13,7 +13,7 @@ macro_rules! unit {
     ($name:literal) => {
         (
             concat!("systemd/system/", $name),
-            include_str!(concat!("../../../docs/systemd/", $name)),
+            include_str!(concat!("../../../packaging/systemd/", $name)),
         )
     };
 }

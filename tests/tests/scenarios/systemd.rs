@@ -1,4 +1,4 @@
-//! The unit files in `docs/systemd` pass `systemd-analyze verify`, and use only commands and settings that exist.
+//! The unit files in `packaging/systemd` pass `systemd-analyze verify`, and use only commands and settings that exist.
 
 mod guide;
 pub(crate) mod page;
@@ -17,14 +17,19 @@ const BINARY: &str = "/usr/local/bin/proffer";
 /// The programs that have a unit and a file of settings.
 const PROGRAMS: [&str; 5] = ["agent", "master", "services", "jobs", "streaming"];
 
-/// Reads a file under `docs`.
-fn doc(path: &str) -> anyhow::Result<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(path);
+/// Reads a file of the repository.
+fn read(path: &str) -> anyhow::Result<String> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
     std::fs::read_to_string(&path).with_context(|| path.display().to_string())
 }
 
+/// Reads a file under `docs`.
+fn doc(path: &str) -> anyhow::Result<String> {
+    read(&format!("docs/{path}"))
+}
+
 fn unit(name: &str) -> anyhow::Result<String> {
-    doc(&format!("systemd/proffer-{name}.service"))
+    read(&format!("packaging/systemd/proffer-{name}.service"))
 }
 
 /// The values of a setting.
@@ -72,7 +77,7 @@ fn the_programs_know_the_commands_and_settings_of_the_units() -> anyhow::Result<
             [format!("-/etc/proffer/{program}.env")]
         );
         // The examples in its comments must be valid too.
-        let text = doc(&format!("systemd/{program}.toml"))?;
+        let text = read(&format!("packaging/settings/{program}.toml"))?;
         let directory = tempfile::tempdir()?;
         let file = directory.path().join("settings.toml");
         let lines = text.lines().map(|line| match line.strip_prefix("# ") {
