@@ -267,10 +267,11 @@ impl Scheduler for Jobs {
     }
 
     async fn restored(&mut self, context: &mut Context<Request>, restore: &mut Restore) {
-        for status in self.queue.adopt_reported(now(), restore) {
+        let (statuses, retries) = self.queue.adopt_reported(now(), restore);
+        for status in statuses {
             self.update(context, status).await;
         }
-        self.queue.adopt_retries(now(), restore);
+        self.queue.adopt_retries(now(), retries);
         self.queue.update_holds(restore);
         // The next tick repeats a commit that fails.
         let _ = self.commit().await;

@@ -76,6 +76,18 @@ struct ReportedRun {
 /// The latest attempt of each task of a run, by step and index.
 type Attempts<'a> = BTreeMap<(&'a str, u32), (AttemptId<'a>, &'a TaskRecord)>;
 
+/// A retry that the backup lacks, of a run that it has.
+#[derive(Debug)]
+pub(crate) struct ReportedRetry {
+    /// The key and the name of the stored run.
+    key: RunKey,
+    name: String,
+    label: LaunchLabel,
+    has_live_tasks: bool,
+    ended_at: Option<SystemTime>,
+    attempts: Vec<LostAttempt>,
+}
+
 /// The result of comparing a run or a schedule.
 enum Comparison {
     Same,
@@ -167,9 +179,15 @@ impl Queue {
         Some(self.create_run_as(label.key, spec.clone(), record))
     }
 
-    /// Adopts the reported attempts, and holds what differs. Returns the results that the caller must apply.
-    pub(crate) fn adopt_reported(&mut self, now: Millis, restore: &mut Restore) -> Vec<TaskStatus> {
+    /// Adopts the reported attempts, and holds what differs. The caller must apply the returned statuses, and then pass
+    /// the retries to [`Self::adopt_retries`], because a retry replaces the results before it.
+    pub(crate) fn adopt_reported(
+        &mut self,
+        now: Millis,
+        restore: &mut Restore,
+    ) -> (Vec<TaskStatus>, Vec<ReportedRetry>) {
         let mut results = Vec::new();
+        let mut retries: Vec<ReportedRetry> = Vec::new();
         // New keys must exceed the lost ones, including those that only a missing agent knows.
         self.last_key = self.last_key.max(millis(restore.time()).unsigned_abs());
         // The comparison of a later run or retry replaces that of an earlier one.
@@ -187,8 +205,9 @@ impl Queue {
                 comparisons.insert(run.job.to_string(), (run.role.clone(), comparison));
             }
             if let Some(comparison) = self.compare_run(restore, &run, &attempts, &mut results) {
-                comparisons.insert(name, (run.role, comparison));
+                comparisons.insert(name, (run.role.clone(), comparison));
             }
+            retries.extend(self.reported_retry(&run, &attempts));
         }
 
         for (name, (role, comparison)) in comparisons {
@@ -198,33 +217,41 @@ impl Queue {
                 Comparison::Same => {}
             }
         }
-        results
+        retries.retain(|retry| !(retry.has_live_tasks && restore.is_held(&retry.name)));
+        (results, retries)
     }
 
     fn is_lost_retry(&self, key: RunKey, label: LaunchLabel) -> bool {
         label.key > key && label.submitted_ms == self.run(key).record.submitted_ms
     }
 
-    /// Adopts the retries that the backup lacks. The results of [`Self::adopt_reported`] must be applied first.
-    pub(crate) fn adopt_retries(&mut self, now: Millis, restore: &Restore) {
-        for (reported, attempts) in reported_runs(restore) {
-            let Some((key, label)) = self.key_of(&reported.job, reported.number).zip(reported.label) else {
-                continue;
-            };
-            let is_running = attempts.values().any(|(_, record)| record.is_live())
-                && restore.is_held(&run_name(&reported.job, reported.number));
-            if is_running || !self.is_lost_retry(key, label) {
-                continue;
-            }
+    fn reported_retry(&self, run: &ReportedRun, attempts: &Attempts<'_>) -> Option<ReportedRetry> {
+        let key = self.key_of(&run.job, run.number)?;
+        let label = run.label.filter(|label| self.is_lost_retry(key, *label))?;
+        let spec = &self.run(key).spec;
+        let lost = attempts
+            .values()
+            .filter_map(|(id, record)| lost_attempt(spec, *id, record));
+        Some(ReportedRetry {
+            key,
+            name: run_name(&run.job, run.number),
+            label,
+            has_live_tasks: attempts.values().any(|(_, record)| record.is_live()),
+            ended_at: attempts.values().filter_map(|(_, record)| record.ended_at).max(),
+            attempts: lost.collect(),
+        })
+    }
 
-            let ended_at = attempts.values().filter_map(|(_, record)| record.ended_at).max();
-            let spec = &self.run(key).spec;
-            let lost = Vec::from_iter(
-                attempts
-                    .values()
-                    .filter_map(|(id, record)| lost_attempt(spec, *id, record)),
+    pub(crate) fn adopt_retries(&mut self, now: Millis, retries: Vec<ReportedRetry>) {
+        for retry in retries {
+            let ended_ms = retry.ended_at.map_or(now, millis);
+            self.adopt_retry(
+                ended_ms,
+                retry.key,
+                retry.label.key,
+                retry.label.checksum,
+                retry.attempts,
             );
-            self.adopt_retry(ended_at.map_or(now, millis), key, label.key, label.checksum, lost);
         }
     }
 
