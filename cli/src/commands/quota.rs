@@ -269,6 +269,15 @@ async fn with_results(cluster: &ClusterArgs, mut rows: Vec<QuotaRow>) -> Vec<Quo
             row.results.insert("disk".to_owned(), mebibytes as f64);
         }
     }
+
+    // These get no rows, because `quota set --file` would read such a row as the removal of a quota.
+    for (role, &bytes) in &kept.bytes_by_role {
+        let is_listed = rows.iter().any(|row| proffer_proto::roles::is_within(role, &row.role));
+        if bytes > 0 && !is_listed {
+            let size = proffer_units::format_bytes(bytes);
+            eprintln!("note: the role {} keeps {size} of results", output::printable(role));
+        }
+    }
     rows
 }
 

@@ -242,7 +242,7 @@ async fn clean(Transfer(session): Transfer, request: RequestId, Path(id): Path<S
     let removal = session.call(move |jobs, context, caller| ready(jobs.begin_cleaning(context, &caller, &job)).boxed());
     let cleaned = remove_results(&session, removal.await?).await?;
     let accepted = session.change(request, |jobs, context, change| {
-        jobs.cleaned(context, change, id, cleaned).boxed()
+        jobs.finish_cleaning(context, change, id, cleaned).boxed()
     });
     accepted.await
 }

@@ -162,6 +162,14 @@ impl Run {
         !self.record.is_cleaned && (self.output_count() > 0 || failed.any(|(cause, _)| cause.has_output()))
     }
 
+    /// Returns true if a task with outputs has yet to start.
+    pub(crate) fn needs_room_for_outputs(&self) -> bool {
+        self.step_states().into_iter().enumerate().any(|(step, state)| {
+            let has_tasks_to_start = !state.is_final() && !self.is_cancelled(step) && self.steps[step].waiting() > 0;
+            has_tasks_to_start && !self.spec.steps[step].outputs.is_empty()
+        })
+    }
+
     /// The number of chunks of task states. It is zero until a task is launched or cancelled.
     pub(crate) fn stored_chunk_count(&self) -> usize {
         let steps = self.steps.iter().zip(&self.spec.steps);

@@ -14,6 +14,7 @@ mod queries;
 mod repetition;
 mod requests;
 mod results;
+mod results_quota;
 mod service_values;
 mod task;
 mod wait_reasons;
@@ -60,6 +61,7 @@ pub(crate) struct Jobs {
     declared: demand::DeclaredSteps,
     upload_transfers: UploadTransfers,
     results: results::Results,
+    disk_limits: results_quota::DiskLimits,
     owner_checks: owners::OwnerChecks,
     service_values: service_values::ServiceValues,
     launch_progress: launch_progress::LaunchProgress,
@@ -105,6 +107,7 @@ impl Jobs {
             web_ui: WebUi::default(),
             upload_transfers: UploadTransfers::new(uploads),
             results: results::Results::default(),
+            disk_limits: results_quota::DiskLimits::default(),
             owner_checks: owners::OwnerChecks::default(),
             store_error: None,
             is_connected,
@@ -138,7 +141,7 @@ impl Jobs {
             context.kill(&task_id.into());
         }
         if context.is_connected() {
-            self.check_room().await;
+            self.update_full_roles().await;
         }
         Some(std::mem::take(&mut self.queue.changed))
     }
@@ -307,6 +310,7 @@ impl Scheduler for Jobs {
             self.update_roles(context).await;
             self.sync(context).await;
             self.renew_results(context);
+            self.report_full_roles(context.publisher());
             self.web_ui.publish(now(), &self.queue, context.publisher());
         }
     }

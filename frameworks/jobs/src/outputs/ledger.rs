@@ -231,11 +231,11 @@ impl Ledger {
         within.map(|(_, bytes)| bytes).sum()
     }
 
-    /// The size of each group of a role.
+    /// The size of each group of a role and of the roles below it.
     pub(crate) fn sizes(&self, role: &str) -> BTreeMap<&str, u64> {
         let mut sizes: BTreeMap<&str, u64> = BTreeMap::new();
         let groups = self.agents.values().flat_map(|agent| &agent.groups);
-        for (name, group) in groups.filter(|(_, group)| group.role == role && group.bytes > 0) {
+        for (name, group) in groups.filter(|(_, group)| is_within(&group.role, role) && group.bytes > 0) {
             *sizes.entry(name).or_default() += group.bytes;
         }
         sizes
@@ -328,7 +328,7 @@ mod tests {
             [3072, 3072, 0, 1]
         );
         assert_eq!(
-            ledger.sizes("a/sub"),
+            ledger.sizes("a"),
             BTreeMap::from([("big.3@9", 2048), ("run.1@5", 1024)])
         );
         ledger.finish_round(Instant::now(), &["one".to_owned()].into(), Vec::new(), |_, _, _| {

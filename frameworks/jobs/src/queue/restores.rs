@@ -140,7 +140,7 @@ impl Queue {
     }
 
     /// Returns the number of the held, lost run that a submission of this specification continues.
-    pub(super) fn lost_run_number(&self, spec: &JobSpec) -> Option<u64> {
+    pub(crate) fn lost_run_number(&self, spec: &JobSpec) -> Option<u64> {
         let job = spec.job_id();
         let (number, label) = *self.restored.lost_runs.get(&job)?;
         let is_held = self.restored.held.contains(&run_name(&job, number));

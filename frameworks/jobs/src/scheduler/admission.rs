@@ -93,6 +93,11 @@ impl Jobs {
         spec.steps.iter().try_for_each(|step| step.task.check_references())?;
         self.queue.check(spec)?;
         self.queue.check_growth(spec, is_administrator(caller))?;
+        // A run that a restore has lost continues, and a schedule may find room by the time of its next run.
+        let is_new_run = !spec.has_schedule() && self.queue.lost_run_number(spec).is_none();
+        if is_new_run && spec.output_task_count() > 0 {
+            self.require_room(caller, &role, None).await?;
+        }
         Ok(if previous.is_some() {
             owner
         } else {

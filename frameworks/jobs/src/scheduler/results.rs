@@ -1,16 +1,13 @@
-//! The results of runs on the agents: the rounds of calls that maintain them, and the quota of their roles.
+//! The results of runs on the agents, and the rounds of calls that maintain them.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_proto::internal::results::{ResultsRequest, ResultsResponse};
 use proffer_proto::results;
-use proffer_proto::roles::is_within;
 use proffer_proto::v1::TaskStatus;
 use proffer_proto::v1::task_status::Reason;
 use proffer_sdk::{Caller, Context, Masters};
-use proffer_units::format_bytes;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -24,24 +21,17 @@ use crate::run::Run;
 const ROUND_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause between rounds while results change, or work waits for them.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(5);
-const QUOTAS_TTL: Duration = Duration::from_secs(2);
-
-/// The number of runs that a remedy names.
-const LARGEST_MAX: usize = 3;
 
 /// The ids of the known agents, and the responses of those that were called. `None` if the masters did not respond.
 type Round = Option<(BTreeSet<String>, Vec<(String, ResultsResponse)>)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Results {
-    ledger: Ledger,
+    pub(super) ledger: Ledger,
     /// At most one round of calls to the agents.
     round: JoinSet<Round>,
     /// `None` if a round is due now.
     next_round_at: Option<Instant>,
-    /// The `disk` limits of the quotas in bytes, by role.
-    limits: BTreeMap<String, u64>,
-    limits_requested_at: Option<Instant>,
 }
 
 impl Results {
@@ -98,7 +88,9 @@ impl Jobs {
         let run = self.queue.run(self.queue.find_attempt(&status.task_id.value)?.0);
         let role = run.spec.role();
         if lacks_room {
-            status.message = Some(format!("{}; {}", status.message(), self.remedy(role)));
+            // The readers of this run may not be allowed to list other roles.
+            let remedy = self.cleaning_remedy(role, |other| other == role);
+            status.message = Some(format!("{}; {remedy}", status.message()));
         }
         if bytes.is_some() || has_logs {
             let agent_id = &status.agent_id.as_ref()?.value;
@@ -178,76 +170,6 @@ impl Jobs {
             }
         }
         kept
-    }
-
-    /// Finds the roles whose steps with outputs must wait, because their results have reached a quota's limit.
-    pub(super) async fn check_room(&mut self) {
-        let roles = Vec::from_iter(self.queue.busy_roles().cloned());
-        if !roles.is_empty() {
-            self.refresh_limits().await;
-        }
-        let full_roles: BTreeSet<String> = roles
-            .into_iter()
-            .filter(|role| self.lack_of_room(role).is_some())
-            .collect();
-        self.queue.full_roles = full_roles;
-    }
-
-    async fn refresh_limits(&mut self) {
-        let results = &mut self.results;
-        if !results.ledger.bytes_by_role().is_empty()
-            && results.limits_requested_at.is_none_or(|at| at.elapsed() >= QUOTAS_TTL)
-        {
-            if let Some(limits) = self.cluster.disk_limits().await {
-                results.limits = limits;
-            }
-            results.limits_requested_at = Some(Instant::now());
-        }
-    }
-
-    fn lack_of_room(&self, role: &str) -> Option<String> {
-        let Results { ledger, limits, .. } = &self.results;
-        let is_reached =
-            |(owner, limit): &(&String, &u64)| is_within(role, owner) && ledger.bytes(owner) >= (**limit).max(1);
-        let (owner, _) = limits.iter().find(is_reached)?;
-        Some(format!(
-            "the kept results of role {owner} have reached the `disk` limit of its quota"
-        ))
-    }
-
-    /// Advice on making room, with the role's largest runs.
-    fn remedy(&self, role: &str) -> String {
-        let mut groups = Vec::from_iter(self.results.ledger.sizes(role));
-        groups.sort_by_key(|(_, bytes)| Reverse(*bytes));
-        let describe = |(group, bytes): (&str, u64)| {
-            let run = self.queue.run(self.queue.find_group(group)?);
-            let note = if run.is_finished() {
-                ""
-            } else {
-                " and must be cancelled first"
-            };
-            Some(format!(
-                "{} has {}{note}",
-                self.queue.run_argument(run),
-                format_bytes(bytes)
-            ))
-        };
-        let largest = Vec::from_iter(groups.into_iter().filter_map(describe).take(LARGEST_MAX));
-        let remedy = "`proffer job clean ID` deletes the results of a finished run";
-        if largest.is_empty() {
-            return remedy.to_owned();
-        }
-        format!("{remedy} ({})", largest.join(", "))
-    }
-
-    /// The reason why a role's steps with outputs wait, with the remedy.
-    pub(super) async fn explain_room(&mut self, role: &str) -> Option<String> {
-        self.refresh_limits().await;
-        Some(format!(
-            "{}; {}, or an administrator can grant more disk",
-            self.lack_of_room(role)?,
-            self.remedy(role)
-        ))
     }
 
     /// Locates the results of finished runs.

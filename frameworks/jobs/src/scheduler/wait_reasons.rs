@@ -24,10 +24,9 @@ impl Jobs {
     ) {
         let obstacle = self.store_error.clone().or(self.roles.missing_permission(spec.role()));
         for (position, (step, step_spec)) in status.steps.iter_mut().zip(&spec.steps).enumerate() {
-            let may_wait = run.is_none() || step.state == StepState::Waiting;
-            if may_wait
+            if step.tasks.waiting > 0
                 && !step_spec.outputs.is_empty()
-                && let Some(reason) = self.explain_room(spec.role()).await
+                && let Some(reason) = self.explain_room(caller, spec.role()).await
             {
                 step.reason = Some(reason);
             }

@@ -131,7 +131,7 @@ pub(super) async fn until_shown(caller: &Caller, id: &str, expected: &str) -> an
 
 #[tokio::test]
 #[ignore = "run by .ci/run jobs"]
-async fn a_team_that_fills_its_disk_waits_until_it_cleans_up_and_others_run() -> anyhow::Result<()> {
+async fn a_team_that_fills_an_agent_waits_until_it_cleans_up_and_others_run() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start(Cluster::builder("jobs-results-room").disk(20)).await?;
     let (anna, bert) = (&teams.a, &teams.b);
@@ -145,6 +145,7 @@ async fn a_team_that_fills_its_disk_waits_until_it_cleans_up_and_others_run() ->
     let too_large = ["job", "run", &writing("huge", "18M")?, "--wait"];
     fails(anna, &too_large, 1, "do not fit into the share of the team `a`").await?;
     anna.succeed(&["job", "run", &writing("big", "12M")?, "--wait"]).await?;
+    fails(anna, &["quota", "ls"], 0, "the role a keeps ").await?;
     anna.succeed(&["job", "run", &writing("next", "2M")?]).await?;
     let shown = until_shown(anna, "next", "has filled its share of the agent's disk").await?;
     ensure!(
@@ -160,19 +161,59 @@ async fn a_team_that_fills_its_disk_waits_until_it_cleans_up_and_others_run() ->
     anna.succeed(&["job", "wait", "next"]).await?;
     let to = format!("--to={}", teams.data.display());
     fails(anna, &["job", "download", "big", &to], 1, "they are gone").await?;
+    bert.succeed(&["job", "download", "other", &to]).await?;
+    teams.stop().await
+}
 
-    teams.admin.succeed(&["quota", "set", "a", "--limit=disk:1"]).await?;
-    let last = writing("last", "1")?;
-    let reason = "the kept results of role a have reached the `disk` limit of its quota";
-    until("the quota to apply", async || {
-        Ok(anna.succeed(&["job", "plan", &last]).await?.contains(reason))
+#[tokio::test]
+#[ignore = "run by .ci/run jobs"]
+async fn at_the_disk_quota_new_runs_are_refused_and_scheduled_ones_wait() -> anyhow::Result<()> {
+    const REASON: &str = "the kept results of role a have reached the `disk` limit of its quota";
+    require_isolation!();
+    let teams = start(Cluster::builder("jobs-results-quota").disk(100)).await?;
+    let anna = &teams.a;
+    let quota = |limit: &'static str| ["quota", "set", "a", limit, "--disk-default=none"];
+    let fields = json!({ "command": "head -c 2M /dev/zero > out", "outputs": "out", "role": "a/sub" });
+    let big = job(&teams, "big", fields)?;
+    let small = job(&teams, "small", json!({ "command": "echo > out", "outputs": "out" }))?;
+    let plain = job(&teams, "plain", json!({ "command": "true" }))?;
+    teams.admin.succeed(&quota("--limit=disk:1")).await?;
+    for file in [&small, &big, &plain] {
+        anna.succeed(&["job", "run", file, "--wait"]).await?;
+    }
+
+    fails(anna, &["job", "plan", &small], 5, REASON).await?;
+    fails(anna, &["job", "run", &small], 5, "(big.1 has ").await?;
+    fails(anna, &["job", "retry", "small", "--index=0"], 5, REASON).await?;
+    teams
+        .b
+        .succeed(&["job", "run", &small, "--name=other", "--wait"])
+        .await?;
+    // One retry has no outputs, and the other makes its own room.
+    for name in ["plain", "big"] {
+        anna.succeed(&["job", "retry", name, "--index=0", "--wait"]).await?;
+    }
+
+    // Each remedy takes effect for the very next request.
+    anna.succeed(&["job", "clean", "big.1"]).await?;
+    anna.succeed(&["job", "run", &big, "--wait"]).await?;
+    fails(anna, &["job", "run", &small], 5, "(big.2 has ").await?;
+    teams.admin.succeed(&quota("--limit=disk:10")).await?;
+    anna.succeed(&["job", "run", &small, "--wait"]).await?;
+    teams.admin.succeed(&quota("--limit=disk:1")).await?;
+    fails(anna, &["job", "run", &small], 5, REASON).await?;
+
+    let fields = json!({ "command": "echo > out", "outputs": "out", "schedule": "* * * * * *" });
+    fails(anna, &["job", "run", &job(&teams, "often", fields)?], 0, REASON).await?;
+    fails(anna, &["job", "start", "often"], 5, REASON).await?;
+    until("the finding", async || {
+        Ok(anna.run(&["status"]).await?.stdout.contains("the disk for results"))
     })
     .await?;
-    fails(anna, &["job", "run", &last], 0, reason).await?;
-    until_shown(anna, "last", reason).await?;
-    anna.succeed(&["job", "clean", "next.1"]).await?;
-    anna.succeed(&["job", "wait", "last"]).await?;
-    bert.succeed(&["job", "download", "other", &to]).await?;
+    until_shown(anna, "often.1", "(big.2 has ").await?;
+    anna.succeed(&["job", "pause", "often"]).await?;
+    anna.succeed(&["job", "clean", "big.2"]).await?;
+    anna.succeed(&["job", "wait", "often.1"]).await?;
     teams.stop().await
 }
 
