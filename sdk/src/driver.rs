@@ -20,6 +20,7 @@ use proffer_proto::v1::scheduler::{Call, Event, call};
 use proffer_proto::v1::{FrameworkId, FrameworkInfo, Offer, OperationStatus, TaskState, TaskStatus, task_status};
 use proffer_units::backoff::Backoff;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::attempts::Attempts;
@@ -30,6 +31,7 @@ use crate::connection::{Connector, Disconnected, Events, REMOVED_MESSAGE, Subscr
 use crate::fenced_store::FencedStore;
 use crate::forwarded_requests::Requests;
 use crate::framework_id_store::FrameworkIdStore;
+use crate::leadership::Fence;
 use crate::messages::{self, Sender};
 use crate::offer_gate::{OfferGate, ProbeOutcome};
 use crate::offers::{accepts, filters};
@@ -112,6 +114,8 @@ pub struct Driver<S: Scheduler> {
     gate: OfferGate,
     id_store: Option<FrameworkIdStore>,
     store: Option<FencedStore>,
+    /// The check of the lease, if the scheduler was elected.
+    pub(crate) fence: Option<Fence>,
     restores: Option<restores::RestoreWatch>,
     /// The HTTP requests that the masters have forwarded to this scheduler.
     requests: Requests,
@@ -160,6 +164,7 @@ impl<S: Scheduler> Driver<S> {
                 .as_ref()
                 .map(|name| FrameworkIdStore::new(options.masters.clone(), name)),
             store: None,
+            fence: None,
             restores: None,
             requests: Requests::default(),
             ticks,
@@ -258,7 +263,16 @@ impl<S: Scheduler> Driver<S> {
             offer_constraints: self.context.constraints.clone(),
         };
         let id_store = self.id_store.clone();
-        let connecting = connect(connector, subscribe, id_store.as_ref());
+        let fence = self.fence.clone().filter(|_| self.was_registered);
+        let connecting = async {
+            // A process that was frozen or cut off must not take the subscription from its successor.
+            if let Some(fence) = fence
+                && is_overtaken(fence).await
+            {
+                return None;
+            }
+            Some(connect(connector, subscribe, id_store.as_ref()).await)
+        };
         tokio::pin!(connecting);
         loop {
             self.step_down_if_fenced();
@@ -272,12 +286,13 @@ impl<S: Scheduler> Driver<S> {
             }
             tokio::select! {
                 subscription = &mut connecting => return match (subscription, self.context.exit_mode) {
-                    (Ok((subscription, previous_id)), _) => {
+                    (None, _) => Ok(ControlFlow::Break(ExitMode::StepDown)),
+                    (Some(Ok((subscription, previous_id))), _) => {
                         self.context.framework.id = previous_id;
                         Ok(ControlFlow::Continue(subscription))
                     }
                     // An earlier TEARDOWN may have succeeded and lost its response. Either way the framework is gone.
-                    (Err(rejected), Some(exit_mode @ ExitMode::Teardown)) => {
+                    (Some(Err(rejected)), Some(exit_mode @ ExitMode::Teardown)) => {
                         tracing::warn!(
                             reason = rejected.0,
                             "the master rejected the resubscription during teardown; assuming that the framework is \
@@ -285,7 +300,7 @@ impl<S: Scheduler> Driver<S> {
                         );
                         Ok(ControlFlow::Break(exit_mode))
                     }
-                    (Err(rejected), _) => Err(rejected.into()),
+                    (Some(Err(rejected)), _) => Err(rejected.into()),
                 },
                 Some(message) = self.messages.recv() => self.scheduler.message(&mut self.context, message).await,
                 () = tick(&mut self.ticks) => self.scheduler.tick(&mut self.context).await,
@@ -689,6 +704,14 @@ impl<S: Scheduler> Driver<S> {
 /// Returns the call that acknowledges an update, unless the update needs none.
 fn acknowledgement(status: TaskStatus) -> Option<Call> {
     Some(build::acknowledge(status.agent_id?, status.task_id, status.uuid?))
+}
+
+/// Checks the lease in a Tokio task of its own. The check locks the store's connection while it looks for the leader. If
+/// it were suspended while a handler runs, a handler that uses the store would deadlock.
+async fn is_overtaken(fence: Fence) -> bool {
+    let mut check = JoinSet::new();
+    check.spawn(async move { fence.is_overtaken().await });
+    matches!(check.join_next().await, Some(Ok(true)))
 }
 
 /// Subscribes with the stored framework id, unless there is none or the framework was removed. Also returns the

@@ -126,7 +126,7 @@ impl Layout {
 #[derive(Debug, Clone)]
 pub struct FencedStore {
     state: State,
-    fence: Fence,
+    pub(crate) fence: Fence,
     /// The value and version of every owned key.
     cache: WriteCache,
     layout: Layout,

@@ -12,7 +12,8 @@
 //! A scheduler that was only slow, and has lost its lease, does no harm. It checks the lease after every write to the
 //! state, and acts on the write only if it still holds the lease. If a successor took over before that check, the old
 //! scheduler does not act. If the successor took over later, it reads the write. The masters also reject the old
-//! scheduler's later calls, because the subscription belongs to the successor.
+//! scheduler's later calls, because the subscription belongs to the successor. Before the old scheduler subscribes
+//! again, it checks the lease.
 //!
 //! A scheduler's life cycle:
 //!
@@ -301,6 +302,19 @@ impl Fence {
             return Ok(());
         }
         Err(LeadershipError::Overtaken)
+    }
+
+    /// Waits for a leading master, and returns true if it shows that this scheduler has lost the lease.
+    pub(crate) async fn is_overtaken(&self) -> bool {
+        loop {
+            match self.check().await {
+                Err(LeadershipError::State {
+                    source: StateError::Unavailable(_) | StateError::Unknown(_),
+                    ..
+                }) => tokio::time::sleep(POLL_INTERVAL).await,
+                result => return matches!(result, Err(LeadershipError::Overtaken)),
+            }
+        }
     }
 }
 

@@ -19,6 +19,7 @@ impl<S: Scheduler> Driver<S> {
     /// at the start of each subscription.
     #[must_use]
     pub fn with_store(mut self, store: FencedStore) -> Self {
+        self.fence = Some(store.fence.clone());
         self.store = Some(store);
         self
     }

@@ -156,9 +156,10 @@ impl<P: Program> Drop for Handle<P> {
 
 /// Runs a scheduler until it stops or loses its lease.
 pub(super) async fn drive<P: Program>(
-    driver: Driver<P::Scheduler>,
+    mut driver: Driver<P::Scheduler>,
     mut lease: Option<Lease>,
 ) -> SchedulerResult<P::Error> {
+    driver.fence = lease.as_ref().map(Lease::fence);
     let renewal = async {
         match &mut lease {
             Some(lease) => lease.keep().await,

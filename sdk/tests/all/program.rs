@@ -98,6 +98,26 @@ async fn a_program_that_gave_way_may_have_another_turn() {
     );
 }
 
+#[tokio::test]
+async fn a_program_that_has_lost_its_lease_does_not_resubscribe() {
+    let mut master = FakeMaster::start().await;
+    let (seen, _heard) = mpsc::unbounded_channel();
+    let standby = listen(Config::new(master.masters(), "idle"), IdleProgram(seen)).await;
+    let mut handle = standby.unwrap().lead().await.unwrap();
+    master.subscribe().await;
+    let state = State::of(master.masters(), "idle");
+    let is_registered = async { while state.get("framework-id").await.unwrap().is_none() {} };
+    timeout(PATIENCE, is_registered).await.unwrap();
+
+    // A process that was frozen finds both changes at once.
+    state.put("leader", "a successor").await.unwrap();
+    master.break_stream();
+
+    let ended = timeout(PATIENCE, handle.ended()).await.unwrap();
+    assert!(matches!(ended, Ended::Replaced(_)));
+    assert!(master.calls_so_far(call::Type::Subscribe).is_empty());
+}
+
 /// Loses its lease during its first start, which then fails.
 struct SlowStart {
     starts: u32,
