@@ -42,10 +42,16 @@ impl SchedulerRoster {
             entry.heartbeat = heartbeat;
             entry.last_seen = now;
         } else {
+            let joined = if repeated.is_empty() {
+                Some(now)
+            } else {
+                let own = repeated.iter().find(|process| process.address == heartbeat.address);
+                own.and_then(|process| joined_at(process, now))
+            };
             entries.push(Entry {
                 heartbeat,
                 last_seen: now,
-                joined: repeated.is_empty().then_some(now),
+                joined,
             });
             add_repeated(entries, &framework, repeated, now);
         }
@@ -59,6 +65,7 @@ impl SchedulerRoster {
         let process = |entry: &Entry| Process {
             address: entry.heartbeat.address.clone(),
             last_seen_ms: entry.last_seen,
+            joined_ms: entry.joined,
         };
         of_framework.map(process).collect()
     }
@@ -107,19 +114,25 @@ fn find<'a>(entries: &'a mut [Entry], framework: &str, address: &str) -> Option<
 
 /// Adds the processes that an earlier leader knew.
 fn add_repeated(entries: &mut Vec<Entry>, framework: &str, repeated: Vec<Process>, now: Millis) {
-    for Process { address, last_seen_ms } in repeated {
-        if find(entries, framework, &address).is_none() {
+    for process in repeated {
+        if find(entries, framework, &process.address).is_none() {
+            let joined = joined_at(&process, now);
             entries.push(Entry {
                 heartbeat: Heartbeat {
                     framework: framework.to_owned(),
-                    address,
+                    address: process.address,
                     ..Heartbeat::default()
                 },
-                last_seen: last_seen_ms.clamp(0, now),
-                joined: None,
+                last_seen: process.last_seen_ms.clamp(0, now),
+                joined,
             });
         }
     }
+}
+
+/// Returns the start of a process that an earlier leader knew. That leader's clock may have been ahead.
+fn joined_at(process: &Process, now: Millis) -> Option<Millis> {
+    process.joined_ms.map(|joined| joined.min(now))
 }
 
 /// Forgets each process that is away if another has joined after its last heartbeat.
@@ -163,9 +176,10 @@ mod tests {
     #[test]
     fn a_new_leader_misses_lost_standbys_until_each_is_replaced() {
         let mut first = SchedulerRoster::default();
-        beat(&mut first, 1, "a", &[]);
-        beat(&mut first, 2, "b", &[]);
-        let known = beat(&mut first, 3, "c", &[]);
+        for (now, address) in (1..).zip(["a", "b", "c", "a", "b"]) {
+            beat(&mut first, now, address, &[]);
+        }
+        let known = beat(&mut first, 6, "c", &[]);
 
         let mut second = SchedulerRoster::default();
         beat(&mut second, 60_000, "c", &known);
@@ -180,6 +194,24 @@ mod tests {
         beat(&mut second, 73_000, "c", &known);
         assert_eq!(away(&mut second, 73_000), ["b"]);
         assert_eq!(beat(&mut second, 73_000 + FORGOTTEN_AFTER, "c", &[]).len(), 1);
+    }
+
+    #[test]
+    fn a_restart_on_another_port_is_remembered_over_an_election() {
+        let mut first = SchedulerRoster::default();
+        beat(&mut first, 1, "active", &[]);
+        beat(&mut first, 2, "old port", &[]);
+        let known = beat(&mut first, 3, "new port", &[]);
+
+        for order in [["active", "new port"], ["new port", "active"]] {
+            let mut second = SchedulerRoster::default();
+            for now in [1_000, 6_000, 11_000] {
+                for address in order {
+                    beat(&mut second, now, address, &known);
+                }
+            }
+            assert!(away(&mut second, 11_000).is_empty(), "{order:?}");
+        }
     }
 
     #[test]

@@ -90,6 +90,9 @@ pub struct Process {
     /// Its last heartbeat, in milliseconds since the Unix epoch.
     #[prost(int64, required, tag = "2")]
     pub last_seen_ms: i64,
+    /// Its first heartbeat, until it has taken the place of a process that is away.
+    #[prost(int64, optional, tag = "3")]
+    pub joined_ms: ::core::option::Option<i64>,
 }
 impl ::prost::Name for Process {
     const NAME: &'static str = "Process";
