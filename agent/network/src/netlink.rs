@@ -1,4 +1,8 @@
 //! A netlink client (`Documentation/userspace-api/netlink/intro.rst` in Linux).
+//!
+//! One blocking socket type serves both routing and nftables. The crate `rtnetlink` covers only routing, and needs an
+//! async runtime. The crate `nftnl` links C libraries, and `nftables` runs the program `nft`, which hosts would then
+//! need.
 
 mod message;
 

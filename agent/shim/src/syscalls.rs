@@ -2,6 +2,9 @@
 //!
 //! Every wrapper is safe: descriptors are plain numbers that the kernel checks, strings are NUL-terminated by their
 //! type, and buffers are slices.
+//!
+//! The shim does not use `rustix`, whose safety rests on owned descriptors. The shim moves descriptors to fixed numbers
+//! and closes whole ranges, so it would have to borrow them with `unsafe`, and to keep these wrappers.
 
 use std::ffi::CStr;
 use std::ptr;

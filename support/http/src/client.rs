@@ -2,6 +2,10 @@
 //!
 //! It is meant for Proffer's own ports, and uses TLS if it has a [`Connector`]. There is a connect timeout, a response
 //! timeout, and a size limit for buffered bodies. See [`crate::pool`] for servers outside the cluster.
+//!
+//! Both clients leave the protocol to hyper. This one does not use hyper-util's pool: each request brings its own TLS
+//! identity, while the pool selects connections by scheme and address alone. Also, [`ClientError::Broken`] owns a
+//! `hyper::Error`, which the pool's error only lends.
 
 use std::io;
 use std::pin::Pin;

@@ -14,6 +14,9 @@
 //!
 //! Names end with their unit (`_seconds`, `_bytes`), and counter names with `_total`. Keep label cardinality low:
 //! Prometheus stores a time series for each combination.
+//!
+//! A scrape reads values that the program already has, so it needs no registry like that of `prometheus-client`. That
+//! crate also writes OpenMetrics, which is another format.
 
 mod histogram;
 pub mod process;

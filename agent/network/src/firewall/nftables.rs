@@ -1,5 +1,7 @@
 //! Reading of nftables filter tables, including those of iptables-nft (`include/uapi/linux/netfilter/nf_tables.h` in
 //! Linux).
+//!
+//! The tables are read over netlink, so that the host needs neither the program `nft` nor libnftnl.
 
 mod evaluation;
 

@@ -1,5 +1,8 @@
 //! The unified diff of two texts, by the greedy algorithm of Myers, "An O(ND) Difference Algorithm and Its Variations"
 //! (1986).
+//!
+//! The scheduler compares texts that any team supplies, so the number of steps must be linear in their size. The crate
+//! `similar` takes no such budget, only a deadline, with which the output would depend on the machine's load.
 
 use std::ops::Range;
 

@@ -1,4 +1,7 @@
 //! The CSV format (RFC 4180). Fields map to columns by position, or by the names in a header.
+//!
+//! The crate `csv-core` does not fit. It does not report whether a field was quoted, which separates an empty string
+//! from NULL, and it accepts invalid quoting, for which a source must reject the record.
 
 use std::ops::Range;
 
