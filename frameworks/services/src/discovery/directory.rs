@@ -2,6 +2,9 @@
 //!
 //! Each change gets an increasing *change index*, so that a client can wait for changes after the last one that it has
 //! seen.
+//!
+//! A service's labels may ask the reverse proxy for a host name that another role keeps. Its entry then omits that
+//! value, and also remembers the service's own labels, for a proxy that does not serve the other role.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -73,9 +76,16 @@ pub struct Entry {
     /// This entry, serialized.
     #[serde(skip)]
     pub json: String,
-    /// Set if values were removed from `labels`: the filter's result, and the entry with the service's own labels.
+    /// Set if values were removed from `labels`.
     #[serde(skip)]
-    original: Option<(Arc<FilteredLabels>, Arc<Entry>)>,
+    original: Option<OriginalEntry>,
+}
+
+/// An entry with the service's own labels, and the filtered labels that replaced them.
+#[derive(Clone, Debug, PartialEq)]
+struct OriginalEntry {
+    entry: Arc<Entry>,
+    filtered: Arc<FilteredLabels>,
 }
 
 /// The directory entry of one instance.
@@ -150,7 +160,8 @@ impl Directory {
                 last_removal_index: index,
             }
         };
-        let (ready, all) = (view(|instance| instance.ready), view(|_| true));
+        let ready = view(|instance| instance.ready);
+        let all = view(|_| true);
         Self {
             named: View::named(&ready, &all),
             ready,
@@ -174,15 +185,16 @@ impl Directory {
         ids: &BTreeSet<String>,
     ) -> bool {
         let next_index = self.index + 1;
-        let ready = self
+        let ready_changed = self
             .ready
             .update(next_index, catalogue, addresses, ids, |instance| instance.ready);
-        let all = self.all.update(next_index, catalogue, addresses, ids, |_| true);
-        if ready || all {
+        let all_changed = self.all.update(next_index, catalogue, addresses, ids, |_| true);
+        let changed = ready_changed || all_changed;
+        if changed {
             self.index = next_index;
             self.named = View::named(&self.ready, &self.all);
         }
-        ready || all
+        changed
     }
 }
 
@@ -197,6 +209,7 @@ impl View {
         named
     }
 
+    /// Updates the entries of `ids`, and gives each change `next_index`. Returns true if anything changed.
     fn update(
         &mut self,
         next_index: u64,
@@ -219,13 +232,14 @@ impl View {
             let filtered = catalogue.claims.index.filtered(id);
             match self.services.get(id) {
                 Some(entry) if entry.matches(status, filtered, &discovered) => continue,
+                // For a client that watches the old role, the service disappears.
                 Some(entry) if entry.role != status.role => self.last_removal_index = next_index,
                 _ => {}
             }
 
             self.index = next_index;
             self.roles.insert(status.role.clone());
-            let entry = Entry::new(next_index, status, &discovered).with_labels(filtered);
+            let entry = Entry::new(next_index, status, &discovered).with_filtered_labels(filtered);
             self.services.insert(id.clone(), Arc::new(entry));
         }
         if self.last_removal_index == next_index {
@@ -240,11 +254,12 @@ impl View {
         let mut view = self.clone();
         view.services.retain(|_, entry| is_listed(&entry.role));
         for entry in view.services.values_mut() {
-            if let Some((filtered, original)) = &entry.original
-                && let Some(keepers) = &filtered.keepers
+            // If no listed role keeps the removed values, this client sees no conflict.
+            if let Some(original) = &entry.original
+                && let Some(keepers) = &original.filtered.keepers
                 && !keepers.iter().any(|role| is_listed(role))
             {
-                *entry = Arc::clone(original);
+                *entry = Arc::clone(&original.entry);
             }
         }
         view.roles.retain(|role| is_listed(role));
@@ -267,7 +282,7 @@ impl View {
         services.iter().map(service_index).max().unwrap_or(self.index)
     }
 
-    /// Serializes the given services, or all.
+    /// Serializes the given services, or all. It joins the stored JSON of the entries, so that many watchers cost little.
     pub fn json(&self, services: Option<&[String]>) -> String {
         let mut text = format!("{{\"index\":{},\"services\":{{", self.index_of(services));
         let include = |id: &String| services.is_none_or(|include| include.contains(id));
@@ -305,12 +320,15 @@ impl Entry {
         entry.with_derived_fields()
     }
 
-    fn with_labels(self, filtered: Option<&Arc<FilteredLabels>>) -> Self {
+    fn with_filtered_labels(self, filtered: Option<&Arc<FilteredLabels>>) -> Self {
         let Some(filtered) = filtered else { return self };
         let entry = Self {
             labels: filtered.labels.clone(),
             claimed: filtered.claimed.clone(),
-            original: Some((Arc::clone(filtered), Arc::new(self.clone()))),
+            original: Some(OriginalEntry {
+                entry: Arc::new(self.clone()),
+                filtered: Arc::clone(filtered),
+            }),
             ..self
         };
         entry.with_derived_fields()
@@ -335,11 +353,11 @@ impl Entry {
         filtered: Option<&Arc<FilteredLabels>>,
         discovered: &[(&Instance, &[IpAddr])],
     ) -> bool {
-        let original = self.original.as_ref().map_or(self, |(_, original)| &**original);
+        let original = self.original.as_ref().map_or(self, |original| &*original.entry);
         let names = || status.spec.ports.iter().map(|port| &port.name);
         self.instances.len() == discovered.len()
             && self.created == status.created
-            && self.original.as_ref().map(|(filtered, _)| filtered) == filtered
+            && self.original.as_ref().map(|original| &original.filtered) == filtered
             && original.claimed == status.claimed
             && self.role == status.role
             && self.primary == status.primary

@@ -1,4 +1,7 @@
 //! `proffer package run`: runs an action of an installation.
+//!
+//! An *action* is a list of steps that a package defines, such as `backup` or `restore`. A *location* is the directory
+//! or bucket with the backups. An action that uses a location runs under the installation's lock.
 
 mod checks;
 mod command;
@@ -80,6 +83,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RunArgs) -> Result<Exi
     let record = installation.record()?;
     let package = record.package()?;
     let action = find_action(&package, args)?;
+    // Invalid parameters must fail before the action is scheduled or waits for the lock.
     args.parameters(action)?;
     let open = |text| Location::open(text, installation.volume_bytes());
     let location = args.location(action)?.map(open).transpose()?;
@@ -88,6 +92,7 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RunArgs) -> Result<Exi
         schedule::submit(scheduler, args, installation.role()).await?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let framework = framework_id(scheduler).await?;
     let framework =
         framework.ok_or_else(|| Failure::not_found(format!("no framework is named `{}`", scheduler.framework)))?;
@@ -103,18 +108,19 @@ pub(super) async fn run(scheduler: &SchedulerArgs, args: &RunArgs) -> Result<Exi
         allows_new_privileges: args.allow_new_privileges,
     };
     checks::check_permissions(&context, action, &[]).await?;
-    let service = installation.services().next().filter(|_| location.is_some());
+
+    // The scheduler keeps locks by service, so the first service stands for the installation.
+    let service_to_lock = installation.services().next().filter(|_| location.is_some());
     let work = Box::pin(perform(&context, args, location));
-    match service {
-        Some((id, _)) => {
-            Lock::new(&client, id, action, &run_id(SystemTime::now()))
-                .during(report_loss, work)
-                .await
-        }
-        None => work.await,
-    }
+    let Some((id, _)) = service_to_lock else {
+        return work.await;
+    };
+    Lock::new(&client, id, action, &run_id(SystemTime::now()))
+        .during(report_loss, work)
+        .await
 }
 
+/// Selects the backups, renders and checks the steps, runs them, and deletes expired backups.
 async fn perform(context: &Context<'_>, args: &RunArgs, location: Option<Location>) -> Result<ExitCode, Failure> {
     // The action that had the lock may have changed the installation.
     let installation = Installation::get(context.client, context.scheduler, context.name, Some(context.role)).await?;
@@ -122,14 +128,17 @@ async fn perform(context: &Context<'_>, args: &RunArgs, location: Option<Locatio
     let package = record.package()?;
     let action = find_action(&package, args)?;
     args.location(action)?;
+
     let mut manifest = new_manifest(context, &package, action, &record)?;
     let (catalog, selected) = match &location {
         Some(location) => read_catalog(location, args, &manifest).await?,
         None => Default::default(),
     };
+    // The steps see the backups of one installation: that of the selected backup, or else this one.
     let origin = selected.as_ref().map_or(&manifest.origin, |selected| &selected.origin);
     let mut related = catalog.complete;
     related.retain(|backup| backup.origin == *origin);
+
     let inputs = ActionInputs {
         action: action.name.clone(),
         parameters: args.parameters(action)?,
@@ -162,20 +171,10 @@ async fn perform(context: &Context<'_>, args: &RunArgs, location: Option<Locatio
     if let Err(code) = runner.run(&steps, draft, &mut manifest).await {
         return Ok(ExitCode::from(code));
     }
-    if let Some(selected) = selected.as_ref().filter(|_| action.name == "restore") {
-        installation
-            .report(
-                context.client,
-                &StateChange::Restored(selected.origin.installation.clone()),
-            )
-            .await;
-    }
-    if action.name == backup::FULL_ACTION && !manifest.files.is_empty() {
-        installation
-            .report(context.client, &StateChange::BackedUp(manifest.id.clone()))
-            .await;
-    }
+    report_success(context.client, &installation, &manifest, selected.as_ref()).await;
+
     if let Some(location) = target {
+        // A run that wrote no files must not expire an older backup.
         let keep = args.keep.filter(|_| !manifest.files.is_empty());
         let expired = keep.map(|keep| backup::expired(&related, &manifest, keep as usize));
         let expired = expired.unwrap_or_default();
@@ -189,6 +188,26 @@ async fn perform(context: &Context<'_>, args: &RunArgs, location: Option<Locatio
         })?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reports a restore or a full backup to the scheduler.
+async fn report_success(
+    client: &SchedulerClient,
+    installation: &Installation,
+    run: &Manifest,
+    selected: Option<&Manifest>,
+) {
+    if run.action == "restore"
+        && let Some(selected) = selected
+    {
+        let change = StateChange::Restored(selected.origin.installation.clone());
+        installation.report(client, &change).await;
+    }
+    if run.action == backup::FULL_ACTION && !run.files.is_empty() {
+        installation
+            .report(client, &StateChange::BackedUp(run.id.clone()))
+            .await;
+    }
 }
 
 impl RunArgs {
@@ -224,18 +243,19 @@ impl RunArgs {
 }
 
 fn find_action<'a>(package: &'a Package, args: &RunArgs) -> Result<&'a Action, Failure> {
-    let (name, wanted) = (&args.name, &args.action);
+    let name = &args.name;
+    let wanted = &args.action;
     if let Some(action) = package.actions.iter().find(|action| action.name == *wanted) {
         return Ok(action);
     }
     let known = Vec::from_iter(package.actions.iter().map(|action| action.name.as_str()));
-    let mut text = match known.is_empty() {
-        true => format!("`{name}` has no actions"),
-        false => {
-            let hint = suggestion(wanted, known.iter().copied());
-            format!("`{name}` has no action `{wanted}`{hint}; it has {}", known.join(", "))
-        }
+    let mut text = if known.is_empty() {
+        format!("`{name}` has no actions")
+    } else {
+        let hint = suggestion(wanted, known.iter().copied());
+        format!("`{name}` has no action `{wanted}`{hint}; it has {}", known.join(", "))
     };
+
     let built_in = Package::built_in(&package.name)?;
     let from = &package.name;
     if built_in.is_some_and(|built_in| built_in.actions.iter().any(|action| action.name == *wanted)) {
@@ -252,7 +272,7 @@ fn run_id(now: SystemTime) -> String {
     backup::run_id(unix_time::from_system_time(now), RandomState::new().hash_one(()) as u16)
 }
 
-/// Starts the manifest of this run, whose id is the run's also if it writes no backup.
+/// Starts the manifest of this run. A run that writes no backup has one too, because it holds the run's id.
 fn new_manifest(
     context: &Context<'_>,
     package: &Package,
@@ -285,7 +305,7 @@ async fn read_catalog(
     args: &RunArgs,
     run: &Manifest,
 ) -> Result<(Catalog, Option<Manifest>), Failure> {
-    // Such an action may run each minute, so its cost must not grow with the location.
+    // An incremental backup may run each minute, so it reads the catalog only back to its previous run.
     let is_incremental = args.to.is_some() && run.action != backup::FULL_ACTION;
     let is_previous = |other: &Manifest| is_incremental && other.origin == run.origin && other.action == run.action;
     let catalog = match Catalog::read(location, is_previous).await {

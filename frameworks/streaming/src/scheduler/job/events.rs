@@ -7,7 +7,7 @@ use proffer_sdk::offers::Placement;
 use proffer_stream_engine::state::manifest::attempt_of;
 
 use super::{Active, Effect, Job, NextAttempt, ProbeResult, Stage, Task, TaskEvent};
-use crate::assignment::{CommitEntry, Ended};
+use crate::assignment::{CommitEntry, Ended, Savepoint};
 use crate::diagnostics::Diagnostics;
 use crate::report::{Phase, Status, Vertex, WorkerError};
 use crate::scheduler::failures::{Failure, Fault};
@@ -19,32 +19,42 @@ impl Job {
     /// user has requested a savepoint or empty state.
     pub fn next_attempt(&self, commit_entry: &CommitEntry) -> NextAttempt {
         let last_attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
-        let requested_start = &self.record.begin;
-        let (epoch, manifest) = match requested_start {
+        let (epoch, manifest) = match &self.record.begin {
             None if commit_entry.ended == Some(Ended::Finished) => return NextAttempt::HasEnded,
             None => (commit_entry.epoch, commit_entry.manifest.clone()),
             Some(StartPoint::Anew) => (0, None),
             Some(StartPoint::Savepoint(savepoint)) => (savepoint.epoch, Some(savepoint.manifest.clone())),
         };
-        let mut savepoints = commit_entry.savepoints.clone();
-        savepoints.retain(|savepoint| Some(&savepoint.manifest) != self.temporary_savepoint.as_ref());
-        if *requested_start == Some(StartPoint::Anew) {
-            // The discarded state stays recoverable, in place of the oldest such state.
-            let expired = || self.rollout.discarded.iter().rev().skip(DISCARDED_MAX);
-            savepoints.retain(|savepoint| expired().all(|manifest| *manifest != savepoint.manifest));
-            let discarded = commit_entry.resumable_snapshot(self.record.versions.at_ms);
-            let discarded =
-                discarded.filter(|new| savepoints.iter().all(|savepoint| savepoint.manifest != new.manifest));
-            savepoints.extend(discarded);
-        }
         NextAttempt::GoesOn(CommitEntry {
             attempt: commit_entry.attempt.max(last_attempt).saturating_add(1),
             epoch,
             manifest,
-            savepoints,
+            savepoints: self.savepoints_to_keep(commit_entry),
             ended: None,
             totals: Vec::new(),
         })
+    }
+
+    /// Returns the savepoints that the next attempt inherits.
+    fn savepoints_to_keep(&self, commit_entry: &CommitEntry) -> Vec<Savepoint> {
+        let mut savepoints = commit_entry.savepoints.clone();
+        savepoints.retain(|savepoint| Some(&savepoint.manifest) != self.temporary_savepoint.as_ref());
+        if self.record.begin != Some(StartPoint::Anew) {
+            return savepoints;
+        }
+
+        // A start without state keeps the discarded state as a savepoint. Only the latest such savepoints remain.
+        for expired in self.rollout.discarded.iter().rev().skip(DISCARDED_MAX) {
+            savepoints.retain(|savepoint| savepoint.manifest != *expired);
+        }
+        if let Some(discarded) = commit_entry.resumable_snapshot(self.record.versions.at_ms)
+            && savepoints
+                .iter()
+                .all(|savepoint| savepoint.manifest != discarded.manifest)
+        {
+            savepoints.push(discarded);
+        }
+        savepoints
     }
 
     /// Marks the job as finished instead of restarting it, because the last attempt had already read all input.
@@ -67,7 +77,9 @@ impl Job {
         self.record = record;
         self.commit_entry = commit_entry;
         self.temporary_savepoint = None;
-        (self.status, self.diagnostics) = (None, Diagnostics::default());
+        self.status = None;
+        self.diagnostics = Diagnostics::default();
+
         let mut active = Active::new(placements, now);
         active.start_epoch = self.commit_entry.epoch;
         active.migrated_epoch = self.pending_rebuild().map(|_| self.commit_entry.epoch);
@@ -114,6 +126,7 @@ impl Job {
             active.connected = true;
             self.mark_running(now, effects);
         }
+
         match self.commit_entry.ended {
             None => {}
             Some(Ended::Finished) => {
@@ -124,20 +137,26 @@ impl Job {
                 self.merge_totals();
                 self.finish(now, Outcome::Stopped, effects);
             }
-            Some(Ended::Savepoint) => {
-                let Stage::Active(active) = &mut self.stage else { return };
-                let stopping = active.stopping.take();
-                let since = stopping.as_ref().map_or(now, |stopping| stopping.since);
-                // A worker commits the savepoint and then its end, and the scheduler may see one write or both.
-                let earlier = stopping
-                    .as_ref()
-                    .and_then(|stopping| stopping.earlier_manifest.as_ref());
-                self.temporary_savepoint = self.commit_entry.manifest.clone().filter(|last| Some(last) != earlier);
-                self.interrupted_at.get_or_insert(since);
-                self.kill(effects);
-                self.enter_waiting(now, now, stopping.and_then(|stopping| stopping.next));
-            }
+            Some(Ended::Savepoint) => self.restart_from_savepoint(now, effects),
         }
+    }
+
+    /// Prepares the next attempt of a job that has stopped only to continue, as for an update or a drain.
+    fn restart_from_savepoint(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+        let Stage::Active(active) = &mut self.stage else { return };
+        let stopping = active.stopping.take();
+        let since = stopping.as_ref().map_or(now, |stopping| stopping.since);
+        self.interrupted_at.get_or_insert(since);
+
+        // The savepoint is temporary unless it predates the stop. The previous commit entry cannot show that, because
+        // a worker commits the savepoint and then its end, and the scheduler may see one write or both.
+        let earlier = stopping
+            .as_ref()
+            .and_then(|stopping| stopping.earlier_manifest.as_ref());
+        self.temporary_savepoint = self.commit_entry.manifest.clone().filter(|last| Some(last) != earlier);
+
+        self.kill(effects);
+        self.enter_waiting(now, now, stopping.and_then(|stopping| stopping.next));
     }
 
     /// Handles a status report from worker 0.
@@ -161,6 +180,7 @@ impl Job {
         active.has_responded = true;
         active.problem = None;
         active.late_rows.record(now, &status.vertices);
+
         if !active.connected && (status.phase != Phase::Starting || status.alive == status.workers) {
             active.connected = true;
             let elapsed = active
@@ -186,7 +206,9 @@ impl Job {
             let sizes = status.vertices.iter().map(|vertex| vertex.state_bytes);
             self.rollout.state_bytes = sizes.fold(0, u64::saturating_add);
         } else {
-            status.committed_age_ms = now.saturating_sub(*self.published_at.get_or_insert(reported_at));
+            // A restart must not reset the age, or a job that keeps crashing would look up to date.
+            let published_at = *self.published_at.get_or_insert(reported_at);
+            status.committed_age_ms = now.saturating_sub(published_at);
         }
     }
 
@@ -333,7 +355,8 @@ impl Job {
         if self.return_to_state_host(now, error, effects) {
             return;
         }
-        let (failure, summary) = (Failure::from_worker_error(error), format!("worker {}", error.worker));
+        let failure = Failure::from_worker_error(error);
+        let summary = format!("worker {}", error.worker);
         if self.attempt().is_some_and(|attempt| attempt.number == error.attempt) {
             self.fail(now, failure.clone(), &[], effects);
             self.record.failure_summary = Some(summary);

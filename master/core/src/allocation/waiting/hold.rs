@@ -1,7 +1,12 @@
 //! Holds, and the resources that they withhold at each site.
 //!
-//! A site withholds what its members need, as far as that is free. It leaves out what running tasks will have freed by
-//! the start, so other tasks of any length can use the rest.
+//! A *waiter* is a gang or a request for tasks that does not fit yet, and its *members* are those tasks. Its *hold*
+//! assigns the members to agents, and the part on one agent is a *site*. *Lent* resources are in use by revocable tasks,
+//! which can be preempted.
+//!
+//! A site withholds from offers what its members need, as far as that is free. It leaves out what running tasks will
+//! have freed by the start, so other tasks of any length can use the rest. For example, if a member needs 8 CPUs, 4 are
+//! free, and a task will free 6 by the start, the site withholds 2.
 
 use std::collections::BTreeMap;
 
@@ -31,10 +36,11 @@ pub(super) struct Hold {
 /// The members that are assigned to one agent.
 #[derive(Debug, Default)]
 pub(super) struct Site {
-    /// The class of each member.
+    /// For each member, the index of its class in the waiter. The members of a class need the same resources.
     pub(super) members: Vec<usize>,
     /// The time by which the waiter can start here, if the tasks in its way have time limits.
     pub(super) start_by: Option<Timestamp>,
+    /// The key of the withheld resources in the allocation, if there are any.
     pub(super) withheld: Option<WithheldNumber>,
     /// True if resources were withheld when the site was last filled.
     pub(super) has_progress: bool,
@@ -42,6 +48,7 @@ pub(super) struct Site {
     pub(super) placed: usize,
     /// The number of further members that fit once `lent` is preempted.
     pub(super) placed_on_lent: usize,
+    /// The lent resources that those further members need.
     pub(super) lent: Resources,
 }
 
@@ -77,7 +84,9 @@ impl Site {
     }
 
     pub(super) fn release(&mut self, allocation: &mut Allocation) {
-        (self.placed, self.placed_on_lent, self.lent) = (0, 0, Resources::new());
+        self.placed = 0;
+        self.placed_on_lent = 0;
+        self.lent = Resources::new();
         if let Some(number) = self.withheld.take() {
             withheld_resources::release(allocation, number);
         }
@@ -94,35 +103,39 @@ impl Site {
         lent: &mut Resources,
     ) {
         self.release(allocation);
-        let (mut available, mut held) = (placement::usable(allocation, waiter, agent), Resources::new());
+        let mut available = placement::usable(allocation, waiter, agent);
+        let mut held = Resources::new();
         for shape in self.members.iter().map(|class| &waiter.classes[*class].shape) {
-            let (mut part, is_complete) = shape.part_of(&available);
-            if is_complete {
+            let (mut part, fits) = shape.part_of(&available);
+            if fits {
                 self.placed += 1;
             } else if !lent.is_empty() {
-                let (required, is_complete) = shape.part_of(&(available.clone() + &*lent));
+                let (with_lent, fits_with_lent) = shape.part_of(&(available.clone() + &*lent));
                 // Resources that were lent from here must not be held a second time.
-                part = required.without(lent);
-                *lent = lent.without(&required);
-                if is_complete {
+                part = with_lent.without(lent);
+                *lent = lent.without(&with_lent);
+                if fits_with_lent {
                     self.placed_on_lent += 1;
-                    self.lent += required.without(&available);
-                } else if !shape.has_every_kind(&required) {
+                    self.lent += with_lent.without(&available);
+                } else if !shape.has_every_kind(&with_lent) {
                     continue;
                 }
             } else if self.start_by.is_none() && !shape.has_every_kind(&part) {
-                // Holding only the plentiful kinds gains nothing.
+                // Holding only the plentiful kinds gains nothing, such as memory while no CPU is free.
                 continue;
             }
             available = available.without(&part);
             held += part;
         }
+
         if !expected.is_zero() {
             let mut missing = self.amounts(waiter);
             missing.subtract(expected);
             held = allocation.allocator.limited_to(&held, missing);
         }
         self.has_progress = !held.is_empty() || self.placed_on_lent > 0;
+
+        // A vacancy of the same workload already withholds its part.
         let held = placement::beyond_vacancy(allocation, waiter, agent, held);
         if !held.is_empty() {
             let withheld = WithheldResources {

@@ -17,49 +17,58 @@ use crate::timestamp;
 
 type Kernel = fn(&Function, &[Operand], usize, &DataType) -> ArrayRef;
 
-/// Evaluates a date or time function that takes or returns a TIMESTAMP(6). Returns `None` for any other call. `in_ms`
-/// evaluates it for TIMESTAMPs.
+/// Evaluates a date or time function that takes or returns a TIMESTAMP(6). Returns `None` for any other call.
+/// `millis_kernel` evaluates it for TIMESTAMPs.
 pub(super) fn call(
     function: &Function,
     operands: &[Operand],
     rows: usize,
     data_type: &DataType,
-    in_ms: Kernel,
+    millis_kernel: Kernel,
 ) -> Option<ArrayRef> {
     let is_micros = |operand: &Operand| *operand.array.data_type() == TIMESTAMP_MICROS;
     if *data_type != TIMESTAMP_MICROS && !operands.iter().any(is_micros) {
         return None;
     }
-    let with_ms = |data_type: &DataType| {
+
+    // Evaluates the function with its first operand rounded down to milliseconds.
+    let call_on_millis = |data_type: &DataType| {
         let mut operands = operands.to_vec();
         operands[0].array = timestamp::convert(&operands[0].array, &EVENT_TIME);
-        in_ms(function, &operands, rows, data_type)
+        millis_kernel(function, &operands, rows, data_type)
     };
     let micros = |index: usize| as_micros(&operands[index].to_array(rows));
+
     Some(match function {
         Function::Add => timestamp::from_counts(&zip(&micros(0), &micros(1), i64::checked_add), data_type),
         Function::Subtract if *data_type == INTERVAL => {
+            // An interval counts whole milliseconds.
             let difference = zip(&micros(0), &micros(1), |left, right| {
                 Some(left.checked_sub(right)? / 1_000)
             });
             Arc::new(difference.reinterpret_cast::<DurationMillisecondType>())
         }
         Function::Subtract => timestamp::from_counts(&zip(&micros(0), &micros(1), i64::checked_sub), data_type),
-        Function::Part(_) | Function::Floored(_) | Function::Library(Library::TruncateInZone(_)) => with_ms(data_type),
+        // These results do not depend on the microseconds.
+        Function::Part(_) | Function::Floored(_) | Function::Library(Library::TruncateInZone(_)) => {
+            call_on_millis(data_type)
+        }
+        // These shift a timestamp by months or by the offset of a time zone, and keep its microseconds.
         Function::AddMonths
         | Function::Clock(_)
         | Function::Moment(_)
         | Function::Library(Library::ToLocalTime | Library::FromLocalTime) => {
-            let join = |ms: i64, micros: i64| ms.checked_mul(1_000)?.checked_add(micros.rem_euclid(1_000));
-            let moved = timestamp::counts(&with_ms(&EVENT_TIME));
-            timestamp::from_counts(&zip(&moved, &micros(0), join), data_type)
+            let add_remainder = |ms: i64, micros: i64| ms.checked_mul(1_000)?.checked_add(micros.rem_euclid(1_000));
+            let moved = timestamp::counts(&call_on_millis(&EVENT_TIME));
+            timestamp::from_counts(&zip(&moved, &micros(0), add_remainder), data_type)
         }
         Function::Between(_) => {
-            // The end moves to the last whole millisecond after the start that it has reached.
+            // Rounding both ends down could add a unit: from 0.9 ms to 1000.1 ms is less than a second. So the end
+            // becomes the rounded start plus the whole milliseconds between the two.
             let end = |from: i64, to: i64| Some(from.div_euclid(1_000) + to.checked_sub(from)? / 1_000);
             let from = timestamp::convert(&operands[0].to_array(rows), &EVENT_TIME);
             let to = timestamp::from_counts(&zip(&micros(0), &micros(1), end), &EVENT_TIME);
-            in_ms(function, &[from, to].map(Operand::rows), rows, data_type)
+            millis_kernel(function, &[from, to].map(Operand::rows), rows, data_type)
         }
         Function::Format(pattern) => formatted(&micros(0), pattern),
         Function::Parse(pattern) => {
@@ -79,6 +88,7 @@ fn as_micros(array: &ArrayRef) -> Int64Array {
     }
 }
 
+/// Combines two columns row by row. A row is NULL if either input is, or if `combine` returns `None`.
 fn zip(left: &Int64Array, right: &Int64Array, combine: impl Fn(i64, i64) -> Option<i64>) -> Int64Array {
     let pairs = left.iter().zip(right);
     pairs.map(|(left, right)| combine(left?, right?)).collect()
@@ -93,12 +103,12 @@ fn formatted(micros: &Int64Array, pattern: &TimePattern) -> ArrayRef {
     Arc::new(micros.iter().map(|micros| micros.map(format)).collect::<StringArray>())
 }
 
-/// Casts from or to TIMESTAMP(6). Returns `None` for other types, which `cast` converts.
+/// Casts from or to TIMESTAMP(6). Returns `None` for any other cast. `millis_cast` casts from or to TIMESTAMP.
 pub(super) fn cast(
     array: &ArrayRef,
     from: &DataType,
     to: &DataType,
-    cast: fn(&ArrayRef, &DataType) -> ArrayRef,
+    millis_cast: fn(&ArrayRef, &DataType) -> ArrayRef,
 ) -> Option<ArrayRef> {
     if from == to {
         return None;
@@ -113,9 +123,9 @@ pub(super) fn cast(
         ),
         (&EVENT_TIME, &TIMESTAMP_MICROS) => timestamp::from_counts(&timestamp::micros(array), to),
         // An integer counts milliseconds in either precision.
-        (&TIMESTAMP_MICROS, _) => cast(&timestamp::convert(array, &EVENT_TIME), to),
+        (&TIMESTAMP_MICROS, _) => millis_cast(&timestamp::convert(array, &EVENT_TIME), to),
         (_, &TIMESTAMP_MICROS) => {
-            let millis = cast(array, &EVENT_TIME);
+            let millis = millis_cast(array, &EVENT_TIME);
             timestamp::convert(&millis, to)
         }
         _ => return None,

@@ -1,6 +1,13 @@
 //! One partition of a pattern search (MATCH_RECOGNIZE): the rows of one key, and the progress of the search. A row is
 //! *released* once its position is final, and *tested* against the row conditions once the rows that NEXT reads are
 //! released too. An *attempt* searches for a match from one start row, and its *threads* are its partial matches.
+//!
+//! Three positions divide the rows:
+//!
+//! ```text
+//! 0                start              tested               released
+//! | kept for PREV  | being searched   | waiting for NEXT   | waiting for the watermark |
+//! ```
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -134,7 +141,10 @@ impl Partition {
     ) -> Range<usize> {
         self.sort(records, ties);
         self.released += self.pending().partition_point(|row| row.time <= watermark);
-        let (first, untested) = (self.tested, if watermark == END { 0 } else { lookahead });
+
+        let first = self.tested;
+        // The last rows wait for the rows that NEXT reads, unless the input has ended.
+        let untested = if watermark == END { 0 } else { lookahead };
         self.tested = self.released.saturating_sub(untested).max(first);
         first..self.tested
     }
@@ -151,9 +161,8 @@ impl Partition {
     pub(super) fn search(&mut self, rules: &Rules, watermark: EventTime, scratch: &mut Scratch) -> SearchStatus {
         let automaton = &rules.automaton;
         while self.start < self.tested {
-            if !self.attempt.is_active()
-                && (self.rows[self.start].variables & automaton.shape.first != 0 || automaton.shape.rows_min == 0)
-            {
+            let may_start = |row: &Row| row.variables & automaton.shape.first != 0 || automaton.shape.rows_min == 0;
+            if !self.attempt.is_active() && may_start(&self.rows[self.start]) {
                 let boundary = if self.start == 0 {
                     Boundary::Start
                 } else {
@@ -161,9 +170,12 @@ impl Partition {
                 };
                 self.attempt.start(boundary, automaton, scratch);
             }
+
             if !self.attempt.threads.is_empty() {
-                let (next, deadline) = (self.start + self.attempt.rows as usize, self.deadline(rules));
+                let next = self.start + self.attempt.rows as usize;
+                let deadline = self.deadline(rules);
                 match self.rows[..self.released].get(next) {
+                    // The row is too late for WITHIN.
                     Some(row) if row.time > deadline => {}
                     Some(_) if next == self.tested => return SearchStatus::NeedsInput,
                     Some(&row) => match self.step(row, rules, scratch) {
@@ -174,9 +186,12 @@ impl Partition {
                     None if watermark < deadline || self.attempt.awaits_end(automaton) => {
                         return SearchStatus::NeedsInput;
                     }
+                    // The watermark has reached the deadline, so no row can extend the attempt.
                     None => {}
                 }
             }
+
+            // The attempt is over. Without a match, the search moves on by one row.
             if let Some(path) = self.attempt.best {
                 return SearchStatus::Matched(path);
             }
@@ -189,6 +204,7 @@ impl Partition {
         SearchStatus::NeedsInput
     }
 
+    /// Advances the attempt by one row. Returns the reason to pause, if the caller must act before or after that row.
     fn step(&mut self, row: Row, rules: &Rules, scratch: &mut Scratch) -> Option<SearchStatus> {
         let untested = row.variables & rules.match_conditions;
         if untested != 0
@@ -205,7 +221,8 @@ impl Partition {
 
     fn restart(&mut self, start: usize) {
         self.attempt.reset();
-        (self.start, self.changed) = (start, true);
+        self.start = start;
+        self.changed = true;
     }
 
     /// Drops the attempt without a result. Returns the time of its first row.
@@ -216,6 +233,7 @@ impl Partition {
 
     /// Ends the attempt, and skips to the next start. Returns the match, whose path is a copy in `runs`.
     pub(super) fn take_match(&mut self, path: Path, rules: &Rules, records: &Records, runs: &mut Vec<Run>) -> Found {
+        // The runs are copied from last to first, so the predecessor of each is the next one in `runs`.
         let last_run = if path.rows == 0 { NO_RUN } else { runs.len() as u32 };
         for run in path.runs(&self.attempt.runs) {
             let previous = if run.previous == NO_RUN {
@@ -225,14 +243,17 @@ impl Partition {
             };
             runs.push(Run { previous, ..*run });
         }
+
         let view = self.view(records, path, 0);
-        let (start, end, number) = (view.start, view.end(), view.number);
+        let MatchView { start, number, .. } = view;
+        let end = view.end();
         let target = match rules.skip {
             Skip::PastLastRow => Some(end),
             Skip::ToNextRow => None,
             Skip::ToFirst(variables) => view.first(variables, 0),
             Skip::ToLast(variables) => view.last(variables, 0),
         };
+        // The search always advances, or it would find the same match again.
         self.restart(target.unwrap_or(0).max(start + 1));
         self.covered = self.covered.max(end as u32);
         self.matches += u64::from(rules.numbers_matches);
@@ -260,6 +281,7 @@ impl Partition {
         let shape = &rules.automaton.shape;
         let mut position = self.start;
         if rules.rows_per_match == RowsPerMatch::One && shape.rows_min > 0 {
+            // Such a result has the time of the match's last row, so skip the rows at which no match can end.
             position = (self.start + shape.rows_min - 1).max(self.unheld as usize);
             while position < self.tested && self.rows[position].variables & shape.last == 0 {
                 position += 1;
@@ -314,10 +336,11 @@ impl Partition {
         has_state || was_saved
     }
 
-    /// Writes the counters, and the rows that no earlier part of the snapshot has.
+    /// Writes the counters, and the rows that no earlier part of the snapshot has. `touched` is the TTL timestamp.
     pub(super) fn serialize(&mut self, touched: u32, is_base: bool, records: &Records, bytes: &mut Vec<u8>) {
         let rows = self.rows.iter().filter(|row| is_base || !records.is_saved(row));
-        let (dropped, count) = (std::mem::take(&mut self.dropped), rows.clone().count() as u32);
+        let dropped = std::mem::take(&mut self.dropped);
+        let count = rows.clone().count() as u32;
         bytes.extend_from_slice(&self.matches.to_le_bytes());
         for number in [dropped, self.covered, touched, self.start as u32, count] {
             bytes.extend_from_slice(&number.to_le_bytes());
@@ -341,16 +364,23 @@ impl Partition {
         let mut dropped = self.rows.len();
         if version > 1 {
             self.matches = reader.u64()?;
-            (dropped, self.covered, touched) = (reader.u32()? as usize, reader.u32()?, reader.u32()?);
+            dropped = reader.u32()? as usize;
+            self.covered = reader.u32()?;
+            touched = reader.u32()?;
         }
         self.start = reader.u32()? as usize;
+
+        if dropped > self.rows.len() {
+            return None;
+        }
+        // The dropped rows are the earliest, but earlier entries may have added rows out of order.
         if (1..self.rows.len()).contains(&dropped) {
             self.sort(records, ties);
         }
-        self.rows.get(..dropped)?;
         self.rows.drain(..dropped);
         for _ in 0..reader.u32()? {
-            let (time, record) = (reader.i64()?, reader.bytes()?);
+            let time = reader.i64()?;
+            let record = reader.bytes()?;
             self.push(time, records.push(|bytes| bytes.extend_from_slice(record)));
         }
         self.is_saved = self.has_state();
@@ -360,7 +390,8 @@ impl Partition {
     /// Prepares a restored partition for the search. Its rows from the start on are released and searched again.
     pub(super) fn resume(&mut self, records: &Records, ties: impl TieOrder) {
         self.sort(records, ties);
-        (self.released, self.tested) = (self.start, self.start);
+        self.released = self.start;
+        self.tested = self.start;
     }
 
     pub(super) fn bytes(&self) -> usize {
