@@ -126,7 +126,7 @@ impl Cluster {
 
     /// Like [`Cluster::update`], with a full status.
     pub(crate) async fn tell(&mut self, status: TaskStatus) -> anyhow::Result<()> {
-        let sent = (status.task_id.clone(), status.state);
+        let sent = (status.task_id.clone(), status.state, status.uuid.clone());
         let update = StatusUpdate {
             framework_id: self.framework.id.clone(),
             latest_state: status.state,
@@ -141,7 +141,7 @@ impl Cluster {
         // The master repeats earlier updates, because this framework acknowledges none.
         loop {
             let status = self.event(event::Type::Update).await?.update.unwrap_or_default().status;
-            if (status.task_id, status.state) == sent {
+            if (status.task_id, status.state, status.uuid) == sent {
                 return Ok(());
             }
         }
