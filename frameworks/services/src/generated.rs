@@ -9,6 +9,8 @@ mod label_key;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -163,13 +165,8 @@ fn random_bytes() -> impl Iterator<Item = u8> {
     bytes.filter_map(|(index, byte)| (!matches!(index, 6 | 8)).then_some(byte))
 }
 
-/// Encodes without padding: 21 digits of 6 bits, and one with the last 2 bits.
 fn base64(uuid: Uuid) -> String {
-    let bits = uuid.as_u128();
-    let digits = (0..21).map(|digit| bits >> (122 - 6 * digit)).chain([bits << 4]);
-    digits
-        .map(|digit| char::from(ALPHABET[(digit % 64) as usize]))
-        .collect()
+    URL_SAFE_NO_PAD.encode(uuid.as_bytes())
 }
 
 #[cfg(test)]

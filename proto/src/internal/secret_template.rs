@@ -2,6 +2,7 @@
 //!
 //! A template travels as a reference whose `value` has the pieces as JSON. Older masters reject the reference's name.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{secrets, v1};
@@ -39,19 +40,11 @@ impl Encoding {
 
     /// Returns `None` for a JSON string whose value is not UTF-8.
     fn append(self, value: &[u8], text: &mut Vec<u8>) -> Option<()> {
-        const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+        const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
         match self {
             Self::Raw => text.extend(value),
             Self::Json => serde_json::to_writer(text, std::str::from_utf8(value).ok()?).ok()?,
-            Self::Url => {
-                for &byte in value {
-                    if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-                        text.push(byte);
-                    } else {
-                        text.extend([b'%', DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
-                    }
-                }
-            }
+            Self::Url => text.extend(percent_encode(value, ESCAPED).flat_map(str::bytes)),
         }
         Some(())
     }
@@ -131,6 +124,13 @@ mod tests {
             resolve(&mut secret, |_| Some("a@/ %\"\\ü~\n".into()));
             assert_eq!(secrets::value(&secret), Ok(expected.as_bytes()));
         }
+    }
+
+    #[test]
+    fn a_url_keeps_unreserved_characters_and_takes_any_bytes() {
+        let mut secret = template(Encoding::Url);
+        resolve(&mut secret, |_| Some(b"aZ9-._~+\x00\xff".to_vec()));
+        assert_eq!(secrets::value(&secret), Ok("x=aZ9-._~%2B%00%FF".as_bytes()));
     }
 
     #[test]

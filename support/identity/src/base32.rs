@@ -1,44 +1,23 @@
 //! Lower-case base32 (RFC 4648) without padding. Tokens use it, because such text can be selected with a double click
 //! and read aloud.
 
-const DIGITS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+use std::sync::LazyLock;
+
+use data_encoding::{Encoding, Specification};
+
+static LOWER_CASE: LazyLock<Encoding> = LazyLock::new(|| {
+    let mut specification = Specification::new();
+    specification.symbols.push_str("abcdefghijklmnopqrstuvwxyz234567");
+    specification.encoding().expect("the alphabet has 32 distinct symbols")
+});
 
 pub(crate) fn encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(length(bytes.len()));
-    let (mut bits, mut count) = (0u32, 0);
-    for &byte in bytes {
-        bits = bits << 8 | u32::from(byte);
-        count += 8;
-        while count >= 5 {
-            count -= 5;
-            text.push(DIGITS[(bits >> count) as usize & 31].into());
-        }
-    }
-    if count > 0 {
-        text.push(DIGITS[(bits << (5 - count)) as usize & 31].into());
-    }
-    text
+    LOWER_CASE.encode(bytes)
 }
 
 /// Decodes base32 text. Returns `None` unless the text is exactly what `encode` would produce.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(text.len() * 5 / 8);
-    let (mut bits, mut count) = (0u32, 0);
-    for character in text.bytes() {
-        let digit = match character {
-            b'a'..=b'z' => character - b'a',
-            b'2'..=b'7' => character - b'2' + 26,
-            _ => return None,
-        };
-        bits = bits << 5 | u32::from(digit);
-        count += 5;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count) as u8);
-        }
-    }
-    let rest = bits & ((1 << count) - 1);
-    (rest == 0 && length(bytes.len()) == text.len()).then_some(bytes)
+    LOWER_CASE.decode(text.as_bytes()).ok()
 }
 
 /// Returns the encoded length of this many bytes.

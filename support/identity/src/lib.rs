@@ -21,7 +21,8 @@ mod imports;
 pub mod join;
 mod join_token;
 mod key_derivation;
-mod pem;
+#[doc(hidden)]
+pub mod pem;
 mod pin;
 mod platform;
 mod provider;

@@ -1,20 +1,14 @@
-//! PEM encoding (RFC 7468). Decoding is left to `rustls`.
+//! PEM encoding (RFC 7468). Decoding is left to `rustls`. This is not released API.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-const LINE_LENGTH: usize = 64;
+/// The bytes that fill a line of 64 characters.
+const LINE_BYTES: usize = 48;
 
-pub(crate) fn encode(label: &str, der: &[u8]) -> String {
-    let text = STANDARD.encode(der);
-    let mut pem = format!("-----BEGIN {label}-----\n");
-    let mut rest = text.as_str();
-    while !rest.is_empty() {
-        let (line, more) = rest.split_at(rest.len().min(LINE_LENGTH));
-        pem.push_str(line);
-        pem.push('\n');
-        rest = more;
-    }
-    pem.push_str(&format!("-----END {label}-----\n"));
-    pem
+/// Returns one block, with a label such as `CERTIFICATE`.
+pub fn encode(label: &str, der: &[u8]) -> String {
+    let lines = der.chunks(LINE_BYTES).map(|line| STANDARD.encode(line) + "\n");
+    let lines: String = lines.collect();
+    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU8, Ordering};
 
+pub use proffer_identity::pem::encode as pem;
 use proffer_test_kafka::wait_for;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
@@ -259,13 +260,6 @@ fn make_private(path: &Path) {
     if geteuid().is_root() {
         chown(path, Some(NOBODY), Some(NOBODY)).unwrap();
     }
-}
-
-pub fn pem(label: &str, der: &[u8]) -> String {
-    use base64::Engine as _;
-    let encode = |line| base64::engine::general_purpose::STANDARD.encode(line) + "\n";
-    let lines: String = der.chunks(48).map(encode).collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }
 
 fn output(command: &mut Command) -> String {

@@ -7,13 +7,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use proffer_identity::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
-
-/// The bytes in one line of PEM (RFC 7468), which are 64 characters.
-const PEM_LINE_BYTES: usize = 48;
 
 /// The identity that an instance's certificate states.
 #[derive(Debug)]
@@ -36,7 +34,7 @@ pub(super) fn create_authority() -> (String, String) {
     let certificate = authority_params(&key).self_signed(&key);
     let certificate = certificate.expect("the CA's parameters are valid");
     (
-        pem("CERTIFICATE", certificate.der()),
+        pem::encode("CERTIFICATE", certificate.der()),
         STANDARD.encode(key.serialized_der()),
     )
 }
@@ -60,8 +58,8 @@ pub(super) fn issue(authority_key: &str, subject: &Subject<'_>) -> Option<Creden
     params.subject_alt_names = names.into_iter().filter_map(|name| alternative_name(name)).collect();
     let key = generate_key();
     Some(Credential {
-        certificate: pem("CERTIFICATE", params.signed_by(&key, &issuer).ok()?.der()),
-        key: pem("PRIVATE KEY", key.serialized_der()),
+        certificate: pem::encode("CERTIFICATE", params.signed_by(&key, &issuer).ok()?.der()),
+        key: pem::encode("PRIVATE KEY", key.serialized_der()),
     })
 }
 
@@ -94,10 +92,4 @@ fn alternative_name(name: &str) -> Option<SanType> {
         Err(_) if name.is_empty() => None,
         Err(_) => name.trim_end_matches('.').try_into().ok().map(SanType::DnsName),
     }
-}
-
-fn pem(label: &str, der: &[u8]) -> String {
-    let lines = der.chunks(PEM_LINE_BYTES).map(|line| STANDARD.encode(line) + "\n");
-    let lines: String = lines.collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }

@@ -73,29 +73,18 @@ fn distance(candidate: &str, name: &str) -> Option<usize> {
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
-    let edit_distance = edit_distance(candidate.as_bytes(), name.as_bytes());
+    let edit_distance = strsim::levenshtein(candidate, name);
+    if edit_distance <= 1 + name.len() / 5 {
+        return Some(edit_distance);
+    }
+
+    // A name that only shares a word or a prefix ranks after all likely typos.
     let parts = |text: &str| text.split('_').map(str::to_owned).collect::<Vec<_>>();
     let shared = parts(name)
         .iter()
         .any(|part| part.len() > 2 && parts(candidate).contains(part));
     let is_prefix = candidate.starts_with(name) || name.starts_with(candidate);
-    match edit_distance <= 1 + name.len() / 5 {
-        true => Some(edit_distance),
-        false => (shared || is_prefix).then_some(NAME_BYTES_MAX + edit_distance),
-    }
-}
-
-fn edit_distance(left: &[u8], right: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (index, letter) in left.iter().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], index + 1);
-        for (column, right_letter) in right.iter().enumerate() {
-            let substitution = diagonal + usize::from(letter != right_letter);
-            diagonal = row[column + 1];
-            row[column + 1] = substitution.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[right.len()]
+    (shared || is_prefix).then_some(NAME_BYTES_MAX + edit_distance)
 }
 
 #[cfg(test)]
