@@ -10,10 +10,15 @@ const INTRODUCTION: &str = "# Options of connectors and formats
 
 A source or sink takes these options in its `WITH` clause. An unknown option is an error.
 
+```sql
+CREATE SOURCE orders (id BIGINT, shop VARCHAR)
+WITH (connector = 'kafka', brokers = 'kafka-1:9092', topic = 'orders', start = 'latest');
+```
+
 - **Secret** options have three forms. `NAME_env` names an environment variable, which `stream run --secret` sets. \
 `NAME_file` names a file on the workers. `NAME` takes the value itself, which is then part of the script.
-- **Affects** decides the effect of [an update that changes the option](updates.md#changed-options).
-- **Other names** are those of [Flink](from-others.md#options-and-settings) and Arroyo.
+- The column **affects** shows what happens if [an update changes the option](updates.md#changed-options).
+- The column **other names** has the names in [Flink](from-others.md#options-and-settings) and Arroyo, which work too.
 ";
 
 fn code(words: &[&str]) -> String {

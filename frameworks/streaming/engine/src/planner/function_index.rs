@@ -5,6 +5,15 @@ use proffer_skip::manual::{anchor, assert_is_current, repository};
 use super::{aggregate_function, over};
 use crate::expr::{describe_signature, function_names};
 
+const INTRODUCTION: &str = "# SQL functions
+
+This index lists all built-in functions of streaming SQL. The signature is given if it is fixed.
+
+```sql
+SELECT UPPER('vienna') AS city, ROUND(2.567, 2) AS price;  -- VIENNA, 2.57
+```
+";
+
 /// The functions whose arguments are separated by keywords, so that their signature would mislead.
 const WITH_KEYWORDS: [&str; 2] = ["POSITION", "TRIM"];
 
@@ -36,8 +45,7 @@ fn link(name: &str, page: &str) -> Option<String> {
 
 #[test]
 fn the_index_of_functions_is_current() {
-    let mut index =
-        "# SQL functions\n\nThese are all built-in functions. The signature is given if it is fixed.\n".to_owned();
+    let mut index = INTRODUCTION.to_owned();
     let mut undescribed = Vec::new();
     for (heading, mut names, pages) in kinds() {
         index += &format!("\n## {heading}\n\n| function | signature | described in |\n|---|---|---|\n");
