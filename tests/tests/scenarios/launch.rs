@@ -35,6 +35,19 @@ async fn a_task_runs_and_its_outcome_is_told() -> anyhow::Result<()> {
         agent.read_file(&format!("{path}/stderr"), 0, None).await?.data,
         b"oops\n"
     );
+
+    // Over gRPC, the id of a finished task stays refused after its acknowledgement.
+    let offer = framework.next_offer().await?;
+    framework
+        .launch(offer, shell("true").with_id(&good.task_id.value))
+        .await?;
+    let refused = framework
+        .until("the refusal of a used id", |framework| {
+            let mut updates = framework.updates().iter();
+            updates.find(|status| status.state() == TaskState::TaskError).cloned()
+        })
+        .await?;
+    assert!(refused.message().contains("has used before"), "{refused:?}");
     cluster.stop().await
 }
 

@@ -119,7 +119,9 @@ async fn a_limit_holds_over_a_killed_leader_and_is_told_as_the_reason() -> anyho
         offered.cpus().as_f64() == 0.5 && offered.mem().as_f64() == 128.0,
         "{offered}"
     );
-    let task = shell("sleep 1000").cpus(0.4).mem(128.0).with_id("within");
+    let gate = cluster.local().directory().join("gate");
+    let line = format!("until [ -e {} ]; do sleep 0.05; done", gate.display());
+    let task = shell(&line).cpus(0.4).mem(128.0).with_id("within");
     let task = framework.launch(offer, task).await?;
     framework.wait_for(&task, TaskState::TaskRunning).await?;
     until("the limit to be the reason", async || {
@@ -149,8 +151,11 @@ async fn a_limit_holds_over_a_killed_leader_and_is_told_as_the_reason() -> anyho
     .await?;
     let table = String::from_utf8(proffer(&masters, &["why", "limited"]).await?.stdout)?;
     ensure!(table.starts_with("ROLE") && table.contains("SUPPRESS"), "{table}");
-    framework.kill(&task, Some(crate::grace(0))).await?;
-    framework.wait_for(&task, TaskState::TaskKilled).await?;
+
+    // A limit below the current use kills no task.
+    administer(&masters, &["quota", "set", "ads", "--limit", "cpus:0.1", "--force"]).await?;
+    std::fs::write(&gate, "")?;
+    framework.wait_for(&task, TaskState::TaskFinished).await?;
     cluster.local().restart_master(killed).await?;
     cluster.stop().await
 }

@@ -127,6 +127,7 @@ async fn scenario(site: &mut Site) -> anyhow::Result<()> {
     let parts = [
         works(&anna).await,
         suggestions_work_when_pasted(&anna, &root, &as_root).await,
+        permissions_are_applied_whole_or_not_at_all(&root, &as_root).await,
         refusals_are_no_outages(site, &root, &as_root).await,
         an_older_file_works_with_every_master(site, &token).await,
         a_second_cluster(site, &anna, &root, context).await,
@@ -139,6 +140,23 @@ async fn scenario(site: &mut Site) -> anyhow::Result<()> {
         .collect();
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     Ok(())
+}
+
+async fn permissions_are_applied_whole_or_not_at_all(root: &Shell, as_root: &str) -> anyhow::Result<()> {
+    let invalid = r#"
+        proffer access export > without-guest.yaml
+        proffer access add guest
+        proffer access export > with-guest.yaml
+        echo 'zoe: {users: ["no user"]}' | cat - without-guest.yaml > invalid.yaml
+        proffer access apply invalid.yaml"#;
+    let refusal = root.fail(&format!("{as_root}{invalid}"), REFUSED).await?;
+    ensure!(refusal.contains("invalid.yaml:1:"), "{refusal}");
+
+    let valid = "
+        proffer access export | diff - with-guest.yaml
+        proffer access apply without-guest.yaml
+        proffer access export | diff - without-guest.yaml";
+    root.succeed(&format!("{as_root}{valid}")).await.map(drop)
 }
 
 async fn survives_a_master_and_logs_out(site: &mut Site, anna: &Shell, token: &str) -> anyhow::Result<()> {
