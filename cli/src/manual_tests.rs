@@ -5,6 +5,7 @@ mod constants;
 mod contents;
 #[cfg(feature = "services")]
 mod fields;
+mod guarantees;
 mod limits;
 mod links;
 #[cfg(all(feature = "services", feature = "jobs", feature = "streaming"))]
