@@ -10,6 +10,10 @@ use crate::read_result::ReadResult;
 /// The total record size at which a batch is closed. Also the upper limit for one record.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
 
+/// The growth of [`Batcher::expanded_bytes`] at which a source ends a read. A limit on rows or input bytes is not
+/// enough, because each row gets a copy of its schema's enum symbols and nested field names.
+pub(crate) const EXPANDED_BYTES_PER_READ: u64 = 4 << 20;
+
 /// The UTF-8 byte order mark, which is not part of a record.
 pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -54,6 +58,9 @@ pub struct Batcher {
     skip_blank_lines: SkipBlankLines,
     is_binary: bool,
     bytes: usize,
+    expanded_bytes: u64,
+    /// The part of `expanded_bytes` that is in finished batches.
+    flushed_bytes: u64,
 }
 
 impl Batcher {
@@ -66,6 +73,8 @@ impl Batcher {
             skip_blank_lines: decoding.skip_blank_lines(),
             is_binary: decoding.is_binary(),
             bytes: 0,
+            expanded_bytes: 0,
+            flushed_bytes: 0,
         }
     }
 
@@ -110,7 +119,9 @@ impl Batcher {
     #[inline]
     fn count(&mut self, bytes: usize, result: &mut ReadResult) {
         self.bytes += bytes;
-        if self.decoder.rows() >= ROWS_MAX || self.bytes.max(self.decoder.expanded_bytes()) >= BATCH_BYTES_MAX {
+        let buffered_bytes = self.decoder.expanded_bytes();
+        self.expanded_bytes = self.flushed_bytes + buffered_bytes as u64;
+        if self.decoder.rows() >= ROWS_MAX || self.bytes.max(buffered_bytes) >= BATCH_BYTES_MAX {
             self.finish(result);
         }
     }
@@ -156,10 +167,16 @@ impl Batcher {
         self.decoder.rows()
     }
 
+    /// The sum of [`Decoder::expanded_bytes`] over all batches so far, including the unfinished one.
+    pub(crate) fn expanded_bytes(&self) -> u64 {
+        self.expanded_bytes
+    }
+
     /// Flushes the buffered rows as a batch. Call it before a read returns.
     pub fn finish(&mut self, result: &mut ReadResult) {
         self.bytes = 0;
         if self.decoder.rows() > 0 {
+            self.flushed_bytes = self.expanded_bytes;
             result.batches.push(self.decoder.take());
         }
     }

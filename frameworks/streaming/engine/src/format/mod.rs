@@ -27,8 +27,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-pub(crate) use self::batcher::strip_bom;
 pub use self::batcher::{BATCH_BYTES_MAX, Batcher};
+pub(crate) use self::batcher::{EXPANDED_BYTES_PER_READ, strip_bom};
 pub(crate) use self::binary::BinaryFormat;
 use self::binary::BinaryOptions;
 pub use self::binary::WriterSchema;

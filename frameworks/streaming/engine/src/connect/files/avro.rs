@@ -18,7 +18,7 @@ use super::random_access::Cursor;
 use crate::connect::{BoxError, ReadResult, Rejected};
 use crate::encoding::varint;
 use crate::format::avro::{Schema, read_long, write_long};
-use crate::format::{Batcher, DecodeError, Decoding, Records};
+use crate::format::{Batcher, DecodeError, Decoding, EXPANDED_BYTES_PER_READ, Records};
 
 const MAGIC: &[u8] = b"Obj\x01";
 const SCHEMA_KEY: &[u8] = b"avro.schema";
@@ -175,6 +175,10 @@ impl Framing for AvroReader {
         Ok(Step::Records(0))
     }
 
+    fn expanded_bytes(&self) -> u64 {
+        self.blocks.as_ref().map_or(0, |blocks| blocks.batcher.expanded_bytes())
+    }
+
     fn finish(&mut self, result: &mut ReadResult) {
         if let Some(blocks) = &mut self.blocks {
             blocks.batcher.finish(result);
@@ -229,11 +233,15 @@ impl BlockReader {
             }
         };
         let first = position.records as usize;
+        let expanded_bytes_max = self.batcher.expanded_bytes() + EXPANDED_BYTES_PER_READ;
         for bounds in block.bounds.windows(2).skip(first).take(rows_max) {
             position.records += 1;
             let location = || format!("{name}:{offset} (record {} of the block)", position.records);
             let record = &block.bytes[bounds[0] as usize..bounds[1] as usize];
             self.batcher.record(record, location, result);
+            if self.batcher.expanded_bytes() >= expanded_bytes_max {
+                break;
+            }
         }
         let count = position.records as usize - first;
         match first + count + 1 < block.bounds.len() {

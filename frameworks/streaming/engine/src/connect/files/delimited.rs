@@ -83,6 +83,10 @@ impl Framing for DelimitedReader {
         Ok(Step::Records(1))
     }
 
+    fn expanded_bytes(&self) -> u64 {
+        self.batcher.expanded_bytes()
+    }
+
     fn finish(&mut self, result: &mut ReadResult) {
         self.batcher.finish(result);
     }

@@ -9,7 +9,7 @@ use super::lines::{BYTES_PER_READ, CLOSE_AFTER_IDLE};
 use super::random_access::Cursor;
 use super::source_file::SourceFile;
 use crate::connect::{ConnectError, EndReason, Progress, ReadResult, Split};
-use crate::format::DecodeError;
+use crate::format::{DecodeError, EXPANDED_BYTES_PER_READ};
 use crate::state::codec::Reader;
 
 const READ_AHEAD_BYTES: usize = 128 << 10;
@@ -122,6 +122,9 @@ pub(super) trait Framing: fmt::Debug + Send {
         result: &mut ReadResult,
     ) -> Result<Step, FrameError>;
 
+    /// See [`crate::format::Batcher::expanded_bytes`].
+    fn expanded_bytes(&self) -> u64;
+
     /// Flushes the buffered rows into `result`.
     fn finish(&mut self, result: &mut ReadResult);
 }
@@ -199,12 +202,16 @@ impl FramedRecords {
         self.idle = None;
         let name = self.source_file.path.to_string_lossy();
         let (start, mut rows) = (self.position.offset, 0);
+        let expanded_bytes_max = framing.expanded_bytes() + EXPANDED_BYTES_PER_READ;
         let step = loop {
             match framing.step(&name, input, &mut self.position, rows_max - rows, result) {
                 Ok(Step::Records(count)) => rows += count,
                 other => break other,
             }
-            if rows >= rows_max || self.position.offset - start >= BYTES_PER_READ {
+            if rows >= rows_max
+                || self.position.offset - start >= BYTES_PER_READ
+                || framing.expanded_bytes() >= expanded_bytes_max
+            {
                 break Ok(Step::Records(rows));
             }
         };

@@ -78,6 +78,7 @@ impl KeyDecoding {
             decoders: decoders.collect(),
             is_required: self.is_required,
             rows: Vec::new(),
+            flushed_bytes: 0,
         }
     }
 }
@@ -90,6 +91,8 @@ pub(super) struct KeyDecoder {
     is_required: bool,
     /// For each key, the index of its decoder and of its row there. The index after the decoders stands for NULL.
     rows: Vec<(usize, usize)>,
+    /// The expanded size of the keys that were taken.
+    flushed_bytes: u64,
 }
 
 impl KeyDecoder {
@@ -136,6 +139,11 @@ impl KeyDecoder {
         Err(first_error.expect("the last format is always tried"))
     }
 
+    /// The sum of [`Decoder::expanded_bytes`] over all keys so far. Only the first format can have a schema.
+    pub(super) fn expanded_bytes(&self) -> u64 {
+        self.flushed_bytes + self.decoders[0].1.expanded_bytes() as u64
+    }
+
     /// Removes the last key.
     pub(super) fn pop(&mut self) {
         self.rows.pop();
@@ -143,6 +151,7 @@ impl KeyDecoder {
 
     /// Removes the buffered keys, as columns.
     pub(super) fn take(&mut self) -> Vec<ArrayRef> {
+        self.flushed_bytes = self.expanded_bytes();
         let batches: Vec<RecordBatch> = self.decoders.iter_mut().map(|(_, decoder)| decoder.take()).collect();
         let rows = std::mem::take(&mut self.rows);
         let columns = self.fields.fields().iter().enumerate().map(|(index, field)| {

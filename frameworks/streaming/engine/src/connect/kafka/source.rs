@@ -21,7 +21,7 @@ use crate::connect::{
     SourceFactory, Split, probe,
 };
 use crate::expr::compile_regex;
-use crate::format::{Batcher, BinaryFormat, Columns, DecodeError, Decoding};
+use crate::format::{Batcher, BinaryFormat, Columns, DecodeError, Decoding, EXPANDED_BYTES_PER_READ};
 use crate::options::table;
 
 #[derive(Debug, Clone)]
@@ -281,7 +281,8 @@ impl Split for KafkaSplit {
         let (mut row_records, mut deletions) = (Vec::new(), Vec::new());
         let mut progress = Progress::More;
         let mut count = 0;
-        while count < rows_max {
+        let expanded_bytes_max = self.expanded_bytes() + EXPANDED_BYTES_PER_READ;
+        while count < rows_max && self.expanded_bytes() < expanded_bytes_max {
             match self.fetch_next_schema() {
                 Ok(()) => {}
                 Err(_) if count > 0 => break,
@@ -367,6 +368,10 @@ fn place(split: &str, record: &ConsumerRecord) -> String {
 }
 
 impl KafkaSplit {
+    fn expanded_bytes(&self) -> u64 {
+        self.batcher.expanded_bytes() + self.keys.as_ref().map_or(0, KeyDecoder::expanded_bytes)
+    }
+
     /// Gives the decoder the schemas of the next record. Fails, and leaves the record unread, until the registry responds.
     #[inline]
     fn fetch_next_schema(&mut self) -> Result<(), ConnectError> {

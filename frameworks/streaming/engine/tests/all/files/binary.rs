@@ -95,6 +95,41 @@ fn avro_files_with_differing_codecs_and_schemas_resume_inside_blocks() {
 }
 
 #[test]
+fn large_enum_symbols_shorten_a_read_and_lose_no_row() {
+    let symbol = "x".repeat(512 << 10);
+    let schema = format!(
+        r#"{{"type": "record", "name": "R", "fields": [{{"name": "n", "type": "long"}},
+            {{"name": "word", "type": {{"type": "enum", "name": "E", "symbols": ["{symbol}"]}}}}]}}"#
+    );
+    // Avro writes a positive number as the varint of its double.
+    let write_long = |number: usize, file: &mut Vec<u8>| prost::encoding::encode_varint(2 * number as u64, file);
+    let records = Vec::from_iter((0..20_u8).map(|n| [2 * n, 0]));
+    for records_per_block in [1, 20] {
+        let mut file = b"Obj\x01\x02\x16avro.schema".to_vec();
+        write_long(schema.len(), &mut file);
+        file.extend_from_slice(schema.as_bytes());
+        file.push(0);
+        file.extend_from_slice(SYNC);
+        for block in records.chunks(records_per_block) {
+            write_long(block.len(), &mut file);
+            write_long(block.as_flattened().len(), &mut file);
+            file.extend_from_slice(block.as_flattened());
+            file.extend_from_slice(SYNC);
+        }
+
+        let directory = directory();
+        let mut reader = reader(&directory, "a.avro", &file);
+        for rows in [8, 16] {
+            reader.step(4_096).unwrap();
+            assert_eq!(reader.rows.len(), rows);
+        }
+        reader.restart();
+        assert_eq!(reader.read().unwrap(), (0..20).collect::<Vec<_>>());
+        assert!(reader.rows.iter().all(|(_, word)| word.as_ref() == Some(&symbol)));
+    }
+}
+
+#[test]
 fn protobuf_files_resume_between_messages() {
     let (Some(files), directory) = (&*FILES, directory()) else {
         return;

@@ -265,3 +265,38 @@ fn keys_of_type_bytes_are_copied_as_they_are() {
         .unwrap();
     assert_eq!(kafka.committed("out")[0].key.as_deref(), Some(&[0xff, 0][..]));
 }
+
+#[test]
+#[cfg(feature = "avro")]
+fn large_enum_symbols_shorten_a_read_of_a_partition() {
+    let symbol = "x".repeat(512 << 10);
+    let schema = format!(
+        r#"{{"type": "record", "name": "R", "fields": [
+            {{"name": "word", "type": {{"type": "enum", "name": "E", "symbols": ["{symbol}"]}}}}]}}"#
+    );
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("row.avsc");
+    std::fs::write(&path, schema).unwrap();
+    let kafka = Kafka::start(&[("t", 1)]);
+    kafka.write((0..20).map(|_| record("t", 0, "\0")));
+
+    let options = kafka.options(&[("topic", "t"), ("format", "avro"), ("schema", path.to_str().unwrap())]);
+    let columns = Columns::all(&Schema::new(vec![Field::new("word", DataType::Utf8, true)]).into());
+    let context = SourceContext {
+        index: 0,
+        peers: 1,
+        waker: Waker::none(),
+    };
+    let mut source = open_source(&columns, &options, &context).unwrap();
+    assert_eq!(source.discover().unwrap().splits, ["t/0"]);
+    let mut split = source.open("t/0", None).unwrap();
+    let mut total = 0;
+    wait_for("all rows", || {
+        let mut result = ReadResult::default();
+        split.read(4_096, &mut result).unwrap();
+        let rows: usize = result.batches.iter().map(RecordBatch::num_rows).sum();
+        assert!(rows <= 8 && result.rejected.is_empty(), "{rows} {:?}", result.rejected);
+        total += rows;
+        (total == 20).then_some(())
+    });
+}
