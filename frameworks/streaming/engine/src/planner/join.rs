@@ -32,6 +32,8 @@ pub(super) struct JoinSide {
     pub(super) exprs: Vec<Expr>,
     pub(super) windows: Windows,
     primary_key: Vec<usize>,
+    /// True if a constantly false WHERE discards whatever is joined to this side.
+    pub(super) is_discarded: bool,
 }
 
 impl JoinSide {
@@ -41,6 +43,7 @@ impl JoinSide {
             exprs: relation.columns.into_iter().map(|column| column.expr).collect(),
             windows: relation.windows,
             primary_key: relation.primary_key,
+            is_discarded: false,
         }
     }
 
@@ -128,6 +131,7 @@ impl Planner {
             exprs,
             windows,
             primary_key: Vec::new(),
+            is_discarded: false,
         })
     }
 
@@ -497,7 +501,12 @@ impl Planner {
             {
                 return Ok((self.union_join(left, right, &branches, scope)?, Windows::None));
             }
-            self.check_keyless(left, right, &condition, span)?;
+            match self.check_keyless(left, right, &condition, span) {
+                // Constant folding has removed the equalities of WHERE. A join that passes the check must keep its
+                // keys, because stored jobs have them in their state.
+                Err(_) if left.is_discarded => condition.is_always_false = true,
+                checked => checked?,
+            }
             condition.keys.push(join_keys::constant(!condition.is_always_false));
         }
         let (left_keys, right_keys) = self.materialize_keys(left, right, &condition.keys, scope)?;

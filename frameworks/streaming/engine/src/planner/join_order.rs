@@ -15,7 +15,7 @@ use super::disjunction::{branches, factored, implied};
 use super::error::{AtPosition, PlanError};
 use super::join::JoinSide;
 use super::join_columns::ColumnNumbering;
-use super::join_keys::equality_operands;
+use super::join_keys::{equality_operands, is_always_false};
 use super::relation::{Column, Relation};
 use super::volatile::is_random;
 use crate::expr::{Expr, Function, compat};
@@ -113,6 +113,8 @@ struct JoinOrder<'a> {
     shared_conditions: Vec<Conjunct>,
     /// The conditions that are applied after all joins.
     final_filters: Vec<Expr>,
+    /// True if WHERE is constantly false.
+    discards_all_rows: bool,
     /// The tables up to this position are joined in the written order, and their joins take no shared conditions.
     fixed_prefix: usize,
     /// Which tables have an event time.
@@ -153,8 +155,10 @@ impl<'a> JoinOrder<'a> {
             }
             join_conditions.push(on.into_iter().map(|expr| numbering.conjunct(expr)).collect());
         }
+        let mut discards_all_rows = false;
         if let Some(ast) = condition {
             let filters = conjuncts(Binder::new(&numbering.columns).condition(ast)?);
+            discards_all_rows = filters.iter().any(is_always_false);
             shared.extend(simplified(filters));
         }
         // A random condition samples the joined rows, so it is applied last.
@@ -176,6 +180,7 @@ impl<'a> JoinOrder<'a> {
             join_conditions,
             shared_conditions,
             final_filters,
+            discards_all_rows,
             fixed_prefix,
             has_event_time,
         })
@@ -283,6 +288,7 @@ impl Planner {
         while let Some(table) = order.next(|node| self.has_one_row(node)) {
             let (item, on) = order.take(table, left.exprs.len());
             let right = JoinSide::new(self.materialize_deferred(item.relation, scope).at(item.span)?);
+            left.is_discarded = order.discards_all_rows;
             left = match &item.as_of_time {
                 None => self.join(left, right, item.join_type, on, item.span, scope)?,
                 Some(time) => self.temporal_join(left, right, item.join_type, on, (time, item.span), scope)?,

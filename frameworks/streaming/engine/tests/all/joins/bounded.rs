@@ -181,3 +181,23 @@ fn short_texts_that_differ_only_in_length_or_in_their_last_byte_are_different_gr
          SELECT COUNT(*), MIN(n), MAX(n) FROM (SELECT t, COUNT(*) AS n FROM n GROUP BY t) AS g";
     assert_eq!(rows(script, 1), ["36 500 500"]);
 }
+
+#[test]
+fn streams_with_a_constantly_false_where_join_to_no_rows() {
+    let script = |condition: &str| {
+        format!(
+            "CREATE SOURCE n (id BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 1000);
+             CREATE SINK out WITH (connector = 'blackhole') AS SELECT a.id FROM n a, n b, n c, n d WHERE {condition}"
+        )
+    };
+    let running = start(
+        &script("a.id = b.id AND b.id = c.id AND c.id = d.id AND 1 = 0"),
+        1,
+        None,
+    );
+    running.wait_for("n", 10);
+    assert_eq!(running.drain(), [""; 0]);
+
+    let error = sql::plan(&script("a.id = b.id AND 1 = 1")).unwrap_err();
+    assert!(error.to_string().contains("cross join"), "{error}");
+}
