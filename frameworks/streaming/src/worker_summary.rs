@@ -9,7 +9,7 @@ use crate::report::{Status, Vertex, WorkerProblem};
 
 /// The response to `GET /v1/status`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct DetailedStatus {
+pub struct DetailedStatus {
     #[serde(flatten)]
     pub(crate) status: Status,
     /// By worker index. Only worker 0 reports this field. Workers of older releases omit it.

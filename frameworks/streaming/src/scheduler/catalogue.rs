@@ -15,6 +15,7 @@ use super::worker_options::WorkerOptions;
 use crate::assignment::Savepoint;
 use crate::diagnostics::Diagnostics;
 use crate::report::Status;
+use crate::worker_summary::WorkerSummary;
 
 /// The status of all jobs at one point in time.
 #[derive(Debug, Clone, Default)]
@@ -117,6 +118,8 @@ pub(super) struct JobDetails {
     /// The failures that the job has caused since it last published a snapshot.
     #[serde(skip)]
     pub(super) unresolved_failures: u32,
+    #[serde(skip)]
+    pub(super) per_worker: Vec<WorkerSummary>,
     #[serde(flatten)]
     pub(super) verdicts: Verdicts,
 }
@@ -165,6 +168,7 @@ impl JobDetails {
                 .collect(),
             memory_ratio: job.memory_ratio(),
             unresolved_failures: job.unresolved_failures(),
+            per_worker: job.per_worker.clone(),
             verdicts: Verdicts {
                 verdict: Some(verdict),
                 changes,

@@ -37,8 +37,9 @@ use super::worker::kill_now;
 use super::{Config, audit_events, task_updates, worker};
 use crate::assignment::CommitEntry;
 use crate::diagnostics::Diagnostics;
-use crate::report::{Status, WorkerError, WorkerProblem};
+use crate::report::WorkerError;
 use crate::scheduler::redact;
+use crate::worker_summary::DetailedStatus;
 
 /// The interval of timer checks.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -64,9 +65,7 @@ pub enum Message {
     },
     StatusReport {
         name: String,
-        status: Box<Status>,
-        progress: Vec<WorkerProblem>,
-        diagnostics: Diagnostics,
+        report: Box<DetailedStatus>,
     },
     /// The result of a TCP probe of a worker's host.
     Probed {
@@ -111,7 +110,6 @@ pub struct Streaming {
     /// The last seen commit entry of each job, with its version.
     pub(super) commit_entries: HashMap<String, (CommitEntry, u64)>,
     pub(super) monitors: HashMap<String, AttemptMonitors>,
-    pub(super) worker_summaries: monitors::WorkerSummaries,
     pub(super) cleanups: Vec<Cleanup>,
     /// The Tokio tasks that watch the keys that workers write in the masters' state.
     watches: Monitor,
@@ -189,7 +187,6 @@ impl Streaming {
             jobs,
             commit_entries: HashMap::new(),
             monitors: HashMap::new(),
-            worker_summaries: Arc::default(),
             cleanups: Vec::new(),
             watches: Monitor::new(),
             catalogue,
@@ -598,18 +595,9 @@ impl Scheduler for Streaming {
                 })
                 .await;
             }
-            Message::StatusReport {
-                name,
-                status,
-                progress,
-                diagnostics,
-            } => {
-                self.step(context, &name, |job, now, effects| {
-                    job.on_progress(status.attempt, progress);
-                    job.on_diagnostics(status.attempt, diagnostics);
-                    job.on_report(now, status, effects);
-                })
-                .await;
+            Message::StatusReport { name, report } => {
+                self.step(context, &name, |job, now, effects| job.on_report(now, *report, effects))
+                    .await;
                 let now = self.now();
                 if let Some(workers) = self.jobs.get_mut(&name).and_then(|job| job.autoscale(now)) {
                     self.autoscale(context, &name, workers);

@@ -113,14 +113,13 @@ impl Jobs {
     }
 
     /// Returns a job as JSON, redacted unless the caller has the `read` permission.
-    fn to_json(&self, name: &str) -> Option<serde_json::Value> {
-        let job = self.find(name)?;
+    fn to_json(&self, job: &PublishedJob) -> serde_json::Value {
         let mut details = JobDetails::clone(&job.details);
         if self.caller.reads_in(self.role(&job.status)) {
-            return Some(json!(JobResponse::new(JobStatus::clone(&job.status), details)));
+            return json!(JobResponse::new(JobStatus::clone(&job.status), details));
         }
-        redact::details(name, &mut details);
-        Some(json!(JobResponse::new(redact::job(&job.status), details)))
+        redact::details(job.status.name(), &mut details);
+        json!(JobResponse::new(redact::job(&job.status), details))
     }
 
     fn request(&self, name: &str, action: Action, body: &[u8]) -> Request {
@@ -189,12 +188,13 @@ async fn list(jobs: Jobs) -> Response {
     let listed = jobs.visible();
     let entries = listed
         .iter()
-        .filter_map(|job| Some((job.status.name().to_owned(), jobs.to_json(job.status.name())?)));
+        .map(|job| (job.status.name().to_owned(), jobs.to_json(job)));
     Json(entries.collect::<serde_json::Map<_, _>>()).into_response()
 }
 
 async fn job(jobs: Jobs, Path(name): Path<String>) -> Result<Json<serde_json::Value>, RequestError> {
-    jobs.to_json(&name).map(Json).ok_or_else(|| jobs.not_found(&name))
+    let job = jobs.find(&name).ok_or_else(|| jobs.not_found(&name))?;
+    Ok(Json(jobs.to_json(&job)))
 }
 
 /// The query parameters of a request whose body is a specification.
@@ -327,11 +327,7 @@ async fn show_metrics(jobs: Jobs) -> Response {
     if let Err(forbidden) = jobs.caller.require(Right::List, ALL) {
         return forbidden.into_response();
     }
-    let text = metrics::render_jobs(
-        jobs.visible()
-            .iter()
-            .map(|job| (&*job.status, JobDetails::clone(&job.details))),
-    );
+    let text = metrics::render_jobs(&jobs.visible());
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 

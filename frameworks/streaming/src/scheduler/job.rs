@@ -47,6 +47,7 @@ use crate::assignment::CommitEntry;
 pub use crate::deprecated::{Knock, Need, News, Outlook};
 use crate::diagnostics::Diagnostics;
 use crate::report::{Status, Stop, WorkerProblem};
+use crate::worker_summary::WorkerSummary;
 
 /// An action for the scheduler to carry out.
 #[derive(Debug, Clone, PartialEq)]
@@ -149,6 +150,8 @@ pub struct Job {
     /// The latest status report.
     status: Option<Box<Status>>,
     diagnostics: Diagnostics,
+    /// The last metrics of the latest attempt's workers, by index.
+    pub(super) per_worker: Vec<WorkerSummary>,
     commit_entry: CommitEntry,
     /// The manifest of a savepoint that was taken only for an update, a rescale or a move, and can be dropped.
     temporary_savepoint: Option<String>,
@@ -264,6 +267,7 @@ impl Job {
             slowest_start: 0,
             status: None,
             diagnostics: Diagnostics::default(),
+            per_worker: Vec::new(),
             commit_entry: CommitEntry::default(),
             temporary_savepoint: None,
         }

@@ -2,20 +2,21 @@
 
 use proffer_http::metrics::Page;
 
-use super::catalogue::{JobDetails, LATE_ROWS_FINDING, NO_OUTPUT_FINDING};
+use super::catalogue::{JobDetails, LATE_ROWS_FINDING, NO_OUTPUT_FINDING, PublishedJob};
 use super::{JobPhase, JobStatus, Outcome};
 use crate::metrics::{render_reports, write_metric};
 use crate::report::Status;
 
 /// Renders the scheduler's metrics of all jobs, followed by those from their workers.
-pub(super) fn render_jobs<'a>(jobs: impl Iterator<Item = (&'a JobStatus, JobDetails)>) -> String {
-    let (jobs, details): (Vec<&JobStatus>, Vec<JobDetails>) = jobs.unzip();
+pub(super) fn render_jobs(jobs: &[PublishedJob]) -> String {
     let mut page = Page::default();
     for (name, help, value) in JOB_METRICS {
-        let samples = jobs.iter().filter_map(|job| Some(([("job", job.name())], value(job)?)));
+        let samples = jobs
+            .iter()
+            .filter_map(|job| Some(([("job", job.status.name())], value(&job.status)?)));
         write_metric(&mut page, name, help, samples);
     }
-    let detailed = || jobs.iter().map(|job| job.name()).zip(&details);
+    let detailed = || jobs.iter().map(|job| (job.status.name(), &*job.details));
     for (name, help, value) in DETAIL_METRICS {
         let samples = detailed().filter_map(|(job, details)| Some(([("job", job)], value(details)?)));
         write_metric(&mut page, name, help, samples);
@@ -26,7 +27,7 @@ pub(super) fn render_jobs<'a>(jobs: impl Iterator<Item = (&'a JobStatus, JobDeta
     });
     let help = "1 for each source that is paused, because it is far ahead in event time";
     write_metric(&mut page, "source_paused", help, paused);
-    let reports: Vec<&Status> = jobs.iter().filter_map(|job| job.report.as_ref()).collect();
+    let reports: Vec<&Status> = jobs.iter().filter_map(|job| job.status.report.as_ref()).collect();
     String::from(page) + &render_reports(&reports)
 }
 
@@ -90,7 +91,7 @@ mod tests {
 
     #[test]
     fn all_metrics_are_documented() {
-        let page = render_jobs(std::iter::empty());
+        let page = render_jobs(&[]);
         let rows = proffer_http::metrics::table(&page);
         proffer_skip::manual::assert_metrics_are_current("streaming", "--lib all_metrics", "streaming jobs", &rows);
         for path in ["packaging/monitoring/alerts.yml", "packaging/monitoring/dashboard.json"] {

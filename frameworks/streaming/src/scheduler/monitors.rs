@@ -1,13 +1,10 @@
 //! Background monitors: watches on the keys that workers write in the masters' state, status polling of each job's
 //! coordinator (worker 0), and TCP probes of the workers' hosts.
 
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use proffer_http::local_host::is_local;
 use proffer_sdk::Sender;
 use proffer_sdk::state::{Change, Entry, State};
@@ -23,10 +20,6 @@ use super::worker_connection::prevent_downgrade;
 use crate::assignment::SNAPSHOT_PREFIX;
 use crate::platform::is_on_network_file_system;
 use crate::report::Phase;
-use crate::worker_summary::{DetailedStatus, WorkerSummary};
-
-/// The latest metrics of each job's workers, by job name, with the sequence number of the job's attempt (execution).
-pub(super) type WorkerSummaries = Arc<Mutex<BTreeMap<String, (u64, Vec<WorkerSummary>)>>>;
 
 /// The prefixes of the keys that workers write: the entry that names a job's committed snapshot, and the job's last
 /// fatal error.
@@ -96,40 +89,22 @@ fn to_message(prefix: &str, entry: &Entry) -> Option<Message> {
 }
 
 /// Polls the status of an attempt's worker 0.
-pub(super) fn poll_status(
-    name: String,
-    client: WorkerClient,
-    summaries: WorkerSummaries,
-    sender: Sender<Message>,
-) -> Monitor {
+pub(super) fn poll_status(name: String, client: WorkerClient, sender: Sender<Message>) -> Monitor {
     Monitor::from_iter([async move {
         let _uses_tls = prevent_downgrade(&client.token);
         let mut polls = 0;
         let mut is_running = false;
         loop {
-            if let Ok(DetailedStatus {
-                mut status,
-                per_worker,
-                progress,
-                diagnostics,
-            }) = client.detailed_status().await
-            {
-                summaries.lock().insert(name.clone(), (status.attempt, per_worker));
+            if let Ok(mut report) = client.detailed_status().await {
                 // Overwrite the reported job name. Older workers report the job's id instead, and no worker may publish
                 // metrics under another job's name.
-                status.job.clone_from(&name);
-                is_running |= status.phase != Phase::Starting;
-                let (name, status) = (name.clone(), Box::new(status));
-                if sender
-                    .send_bounded(Message::StatusReport {
-                        name,
-                        status,
-                        progress,
-                        diagnostics,
-                    })
-                    .await
-                    .is_err()
-                {
+                report.status.job.clone_from(&name);
+                is_running |= report.status.phase != Phase::Starting;
+                let message = Message::StatusReport {
+                    name: name.clone(),
+                    report: Box::new(report),
+                };
+                if sender.send_bounded(message).await.is_err() {
                     return;
                 }
             }

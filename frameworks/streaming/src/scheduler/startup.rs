@@ -92,14 +92,12 @@ impl Program for StreamingProgram {
             .tick(TICK);
         // Start with all roles suppressed. A role is revived when one of its jobs needs resources.
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
-        let worker_summaries = streaming.worker_summaries.clone();
         let control = streaming.control.clone();
         let fenced_store = streaming.store.fenced_store();
         let driver = Driver::new(streaming, options).with_restores(fenced_store);
         let sender = driver.sender();
         term.spawn(web_ui::follow(
             catalogue.clone(),
-            worker_summaries,
             driver.publisher(),
             self.config.role.clone(),
         ));

@@ -35,12 +35,7 @@ impl Streaming {
         let existing = self.monitors.remove(name).filter(|existing| existing.attempt == number);
         let mut monitors = existing.unwrap_or_else(|| AttemptMonitors {
             attempt: number,
-            _status: monitors::poll_status(
-                name.to_owned(),
-                client.clone(),
-                self.worker_summaries.clone(),
-                sender.clone(),
-            ),
+            _status: monitors::poll_status(name.to_owned(), client.clone(), sender.clone()),
             hosts: None,
             snapshot: None,
             savepoint: None,

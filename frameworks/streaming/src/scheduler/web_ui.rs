@@ -23,7 +23,6 @@ use super::catalogue::{
     PublishedJob,
 };
 use super::job::{JobPhase, MigrationStatus};
-use super::monitors::WorkerSummaries;
 use super::record::Outcome;
 use crate::report::Status;
 use crate::scheduler::redact;
@@ -55,17 +54,11 @@ const NO_BOTTLENECK_REASON: &str =
     "No step is busy: a source is slow, or an idle partition is holding back the watermark.";
 
 /// Publishes each change of `catalogue`, the status of all jobs, until its sender is dropped.
-pub(super) async fn follow(
-    mut catalogue: watch::Receiver<Published>,
-    summaries: WorkerSummaries,
-    publisher: Publisher,
-    role: String,
-) {
+pub(super) async fn follow(mut catalogue: watch::Receiver<Published>, publisher: Publisher, role: String) {
     let mut histories: BTreeMap<String, JobHistory> = BTreeMap::new();
     loop {
         let current = catalogue.borrow_and_update().clone();
         histories.retain(|name, _| current.jobs.contains_key(name));
-        summaries.lock().retain(|name, _| current.jobs.contains_key(name));
         let (now, at_s) = (Instant::now(), unix_time::now().as_secs());
         let jobs = current
             .jobs
@@ -78,14 +71,8 @@ pub(super) async fn follow(
                 if details.migration.is_some() || sample.lag_ms == 0 {
                     history.reset_trend(now);
                 }
-                let attempt = job.attempt.as_ref().map(|attempt| attempt.number);
-                let workers = summaries.lock().get(name).cloned();
-                let workers = workers
-                    .filter(|(number, _)| Some(*number) == attempt)
-                    .unwrap_or_default()
-                    .1;
                 let secrets = job.versions.spec.secrets().filter(|_| job.outcome.is_none());
-                workload_secrets::declare(to_workload(job, history, &workers, details, &role), secrets)
+                workload_secrets::declare(to_workload(job, history, details, &role), secrets)
             });
         publisher.publish_all(KIND, jobs);
         tokio::time::sleep(INTERVAL).await;
@@ -152,16 +139,11 @@ fn with_finding(mut health: Subject, finding: &str, reason: Option<String>) -> S
     health
 }
 
-fn to_workload(
-    job: &JobStatus,
-    history: &JobHistory,
-    workers: &[WorkerSummary],
-    job_details: &JobDetails,
-    role: &str,
-) -> Subject {
+fn to_workload(job: &JobStatus, history: &JobHistory, job_details: &JobDetails, role: &str) -> Subject {
     // The masters show the field `details` only to callers with the `read` permission. The other fields need only the
     // `list` permission, so they are built from the redacted status.
-    let (details, job) = (details(job, history, workers), &redact::job(job));
+    let details = details(job, history, &job_details.per_worker);
+    let job = &redact::job(job);
     let (spec, report) = (&job.versions.spec, job.report.as_ref());
     let has_ended = job.phase == JobPhase::Ended;
     let metric = |name: &str, value: f64, unit: &str| Figure {

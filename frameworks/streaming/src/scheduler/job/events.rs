@@ -13,6 +13,7 @@ use crate::report::{Phase, Status, Vertex, WorkerError};
 use crate::scheduler::failures::{Failure, Fault};
 use crate::scheduler::record::{Attempt, DesiredState, Millis, Outcome, Record, StartPoint};
 use crate::scheduler::stored_job::DISCARDED_MAX;
+use crate::worker_summary::DetailedStatus;
 
 impl Job {
     /// Returns the initial commit entry of the next attempt. The attempt resumes from the latest snapshot, unless a
@@ -79,6 +80,7 @@ impl Job {
         self.temporary_savepoint = None;
         self.status = None;
         self.diagnostics = Diagnostics::default();
+        self.per_worker.clear();
 
         let mut active = Active::new(placements, now);
         active.start_epoch = self.commit_entry.epoch;
@@ -161,7 +163,7 @@ impl Job {
 
     /// Handles a status report from worker 0.
     pub fn on_status(&mut self, now: Millis, status: Box<Status>, effects: &mut Vec<Effect>) {
-        self.on_report(now, status, effects);
+        self.record_status(now, status, effects);
         if let Some(workers) = self.autoscale(now) {
             self.record.workers = workers;
             effects.push(Effect::Keep);
@@ -169,8 +171,17 @@ impl Job {
         }
     }
 
-    /// Like [`Self::on_status`], but leaves autoscaling to the caller.
-    pub(in crate::scheduler) fn on_report(&mut self, now: Millis, status: Box<Status>, effects: &mut Vec<Effect>) {
+    /// Handles the whole report of worker 0. Unlike [`Self::on_status`], it leaves autoscaling to the caller.
+    pub(in crate::scheduler) fn on_report(&mut self, now: Millis, report: DetailedStatus, effects: &mut Vec<Effect>) {
+        let attempt = report.status.attempt;
+        let Some(active) = self.active_mut(attempt) else { return };
+        active.progress = report.progress;
+        self.per_worker = report.per_worker;
+        self.on_diagnostics(attempt, report.diagnostics);
+        self.record_status(now, Box::new(report.status), effects);
+    }
+
+    pub(super) fn record_status(&mut self, now: Millis, status: Box<Status>, effects: &mut Vec<Effect>) {
         let number = self.attempt().map(|attempt| attempt.number);
         let Stage::Active(active) = &mut self.stage else { return };
         if number != Some(status.attempt) {

@@ -22,13 +22,6 @@ impl Job {
         self.lineage = lineage;
     }
 
-    /// Records the progress in a status report of an attempt.
-    pub(in crate::scheduler) fn on_progress(&mut self, attempt: u64, progress: Vec<WorkerProblem>) {
-        if let Some(active) = self.active_mut(attempt) {
-            active.progress = progress;
-        }
-    }
-
     pub(super) fn pending_rebuild(&self) -> Option<&Migration> {
         self.lineage
             .pending(&self.commit_entry)

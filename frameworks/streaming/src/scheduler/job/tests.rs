@@ -106,7 +106,9 @@ impl Script {
                     text: String::new(),
                     since_ms: 0,
                 });
-                job.on_progress(attempt, progress.into_iter().collect());
+                if let Some(active) = job.active_mut(attempt) {
+                    active.progress = progress.into_iter().collect();
+                }
                 job.on_status(now, status, &mut effects);
             }
             ["paused", pause] => job.extend_timeouts(now, pause.parse().unwrap()),

@@ -31,7 +31,7 @@ impl Script {
             state_bytes,
             ..Vertex::default()
         });
-        self.job.on_report(now, status, &mut Vec::new());
+        self.job.record_status(now, status, &mut Vec::new());
     }
 
     fn requests(&mut self, now: Millis, action: Action) {
@@ -178,7 +178,7 @@ fn a_blocked_drain_fails_with_its_cause_and_a_stop_interrupts_it() {
             text: "no partition".to_owned(),
             since_ms: 0,
         });
-        script.job.on_report(now, status, &mut Vec::new());
+        script.job.record_status(now, status, &mut Vec::new());
         script.job.judge(now, &mut Vec::new());
         script.job.rollout.changes.iter().next_back().unwrap().verdict.clone()
     };
