@@ -60,7 +60,8 @@ impl Candidate<'_> {
             self.check_fit(&cluster, &mut findings);
         }
         let current = self.current.filter(|current| {
-            current.has_workers || current.entry.manifest.is_some() && job.record.begin != Some(StartPoint::Anew)
+            current.has_workers
+                || current.entry.manifest.is_some() && job.record.begin != Some(StartPoint::WITHOUT_STATE)
         });
         if current.is_none() {
             // A job without workers or state has nothing to lose, and may wait for its secrets and agents.

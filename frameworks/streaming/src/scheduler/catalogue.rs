@@ -142,7 +142,7 @@ impl JobDetails {
             changes.decide(&verdict);
         }
 
-        let is_endless = !job.has_ended() && job.record().wish != DesiredState::Drain;
+        let is_endless = !job.has_ended() && job.record().desired_state() != DesiredState::Drain;
         let no_output = job.facts().blocking_step.as_ref().filter(|_| is_endless);
         let no_output = no_output.map(|step| format!("{step}. {}", script::DRAIN_REMEDY));
         let local_state = job
@@ -196,7 +196,7 @@ impl JobStatus {
             versions: record.versions.clone(),
             phase: job.phase(),
             workers_wanted: record.workers,
-            ends: record.wish != DesiredState::Run,
+            ends: record.desired_state() != DesiredState::Run,
             shortfall: waits_for.as_ref().and(job.shortfall.clone()),
             trouble: job.problem().map(str::to_owned),
             waits_for,

@@ -188,11 +188,11 @@ impl Streaming {
         match task_updates::to_event(status) {
             None | Some(TaskEvent::Running) => {}
             Some(TaskEvent::Done) => drop(self.cleanups.remove(index)),
-            Some(TaskEvent::Lost(failure)) if matches!(failure.fault, Fault::Own | Fault::Hopeless) => {
+            Some(TaskEvent::Lost(failure)) if matches!(failure.fault, Fault::Own | Fault::PERMANENT) => {
                 let why = format!("task {} failed", status.task_id.value);
                 report_failure(context, &self.cleanups.remove(index), &why);
             }
-            Some(TaskEvent::Lost(_) | TaskEvent::NoRoom) => {
+            Some(TaskEvent::Lost(_) | TaskEvent::NOT_LAUNCHED) => {
                 let not_before = self.now() + RETRY_MS;
                 let cleanup = &mut self.cleanups[index];
                 (cleanup.task, cleanup.not_before) = (None, not_before);

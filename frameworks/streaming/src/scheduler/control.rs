@@ -260,7 +260,7 @@ impl Streaming {
         }
         restores::resolve(context, request);
         let version = response.accepted.version;
-        tracing::info!(job = name, version, wish = ?job.record.wish, workers = job.record.workers, "job changed");
+        tracing::info!(job = name, version, desired_state = ?job.record.desired_state(), workers = job.record.workers, "job changed");
         let is_fenced = response.review.needs_fence;
         self.step(context, name, |running, now, effects| {
             running.replace(now, job, facts, is_fenced, effects)

@@ -103,8 +103,8 @@ impl Draft {
                 draft.restart(now)?;
             }
             Action::Restart(None) | Action::Reload(_) | Action::Reset(_) => draft.restart(now)?,
-            Action::Drain => draft.job.record.wish = DesiredState::Drain,
-            Action::Stop => draft.job.record.wish = DesiredState::Stop,
+            Action::Drain => draft.job.record.set_desired_state(DesiredState::Drain),
+            Action::Stop => draft.job.record.set_desired_state(DesiredState::Stop),
             Action::Cancel | Action::Remove if has_ended => {}
             Action::Cancel | Action::Remove => {
                 draft.job.record.outcome = Some(Outcome::Cancelled);
@@ -208,7 +208,7 @@ impl Draft {
         let has_failed = matches!(record.outcome, Some(Outcome::Failed(_)));
         plans.check(&spec, Some(record.versions.planner_version).filter(|_| !has_failed))?;
 
-        let is_running = record.outcome.is_none() && record.wish == DesiredState::Run;
+        let is_running = record.outcome.is_none() && record.desired_state() == DesiredState::Run;
         if is_running && spec == *record.spec() && definition.options == self.job.options {
             self.response.unchanged = true;
             return Ok(());
@@ -342,7 +342,7 @@ impl Draft {
         let replaces_pending = current.is_some_and(|Current { job, .. }| match request.action {
             Action::Update(_) => !self.response.unchanged,
             Action::Restart(None) | Action::Reload(_) | Action::Reset(_) | Action::Drain | Action::Stop => {
-                job.record.wish != self.job.record.wish
+                job.record.desired_state() != self.job.record.desired_state()
             }
             Action::Rescale(workers) => {
                 let fallback = job.rollout.fallback();
@@ -390,7 +390,7 @@ fn resume(record: &mut Record) -> Result<(), RequestError> {
     }
     record.outcome = None;
     record.ended_ms = None;
-    record.wish = DesiredState::Run;
+    record.set_desired_state(DesiredState::Run);
     Ok(())
 }
 

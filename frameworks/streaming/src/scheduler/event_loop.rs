@@ -264,7 +264,7 @@ impl Streaming {
         let mut needs_save = false;
         for effect in effects {
             match effect {
-                Effect::Keep => needs_save = true,
+                Effect::SAVE_RECORD => needs_save = true,
                 Effect::Kill(task_ids) => {
                     for task_id in task_ids {
                         kill_now(context, &task_id.as_str().into());
@@ -540,7 +540,7 @@ impl Scheduler for Streaming {
             self.set_draining(context, &agent_id.value, true).await;
         }
         if let Some(mut event) = event {
-            if event == TaskEvent::NoRoom {
+            if event == TaskEvent::NOT_LAUNCHED {
                 self.exclude_stuck_agents(context, &name);
             }
             self.step(context, &name, |job, now, effects| {

@@ -62,7 +62,7 @@ impl Failure {
 
 fn fault_of(code: i32) -> Fault {
     match Exit::from_code(code) {
-        Some(exit) if exit.is_fatal() => Fault::Hopeless,
+        Some(exit) if exit.is_fatal() => Fault::PERMANENT,
         Some(Exit::PeersMissing | Exit::PeerLost | Exit::Fenced) => Fault::Others,
         _ => Fault::Own,
     }
@@ -132,7 +132,7 @@ impl Failures {
     pub(super) fn most_specific<'a>(&'a self, latest: &'a Failure) -> &'a str {
         self.worker_error
             .as_deref()
-            .filter(|_| latest.fault != Fault::Hopeless)
+            .filter(|_| latest.fault != Fault::PERMANENT)
             .unwrap_or(&latest.text)
     }
 
@@ -145,7 +145,7 @@ impl Failures {
 }
 
 fn is_job_fault(fault: Fault) -> bool {
-    matches!(fault, Fault::Own | Fault::Hopeless)
+    matches!(fault, Fault::Own | Fault::PERMANENT)
 }
 
 #[cfg(test)]

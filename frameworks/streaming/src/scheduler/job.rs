@@ -446,7 +446,7 @@ impl Job {
     fn kill_and_restart(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &mut self.stage else { return };
         let next = active.stopping.take().and_then(|stopping| stopping.next);
-        if self.record.wish == DesiredState::Stop {
+        if self.record.desired_state() == DesiredState::Stop {
             return self.finish(now, Outcome::Stopped, effects);
         }
         self.interrupted_at.get_or_insert(now);
@@ -477,7 +477,7 @@ impl Job {
         self.record.restarts += 1;
         self.record.last_failure = Some(failure.text.clone());
         self.record.failure_summary = Some(failure.text.clone());
-        effects.push(Effect::Keep);
+        effects.push(Effect::SAVE_RECORD);
         self.failures.record(number, &failure, ran_ms);
         if !self.give_up(now, &failure, effects) {
             let wait = self.failures.wait_ms(&self.record.spec().restart);
@@ -496,7 +496,7 @@ impl Job {
         }
         let restart = &self.record.spec().restart;
         let reason = match failure.fault {
-            Fault::Hopeless => failure.text.clone(),
+            Fault::PERMANENT => failure.text.clone(),
             _ if self.failures.own() >= restart.failures_max => {
                 format!(
                     "{} consecutive attempts failed; the last: {}",
@@ -530,7 +530,7 @@ impl Job {
         self.temporary_savepoint = None;
         self.record.outcome = Some(outcome);
         self.record.ended_ms = Some(now);
-        effects.push(Effect::Keep);
+        effects.push(Effect::SAVE_RECORD);
     }
 
     /// Kills the remaining tasks of the attempt.

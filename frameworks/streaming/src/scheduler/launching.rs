@@ -17,7 +17,7 @@ use proffer_stream_engine::job_id;
 
 use super::demand::decline;
 use super::event_loop::{Message, Streaming};
-use super::job::{Job, JobPhase, NextAttempt, PlacementNeed};
+use super::job::{Job, JobPhase, PlacementNeed};
 use super::placement::{WorkerRequest, on_host};
 use super::record::{Attempt, Millis, Record, Worker};
 use super::restores::LaunchLabel;
@@ -168,10 +168,7 @@ impl Streaming {
         let entry = self
             .store
             .fence_older_attempts(name, self.commit_entries.get(name).cloned(), |commit_entry| {
-                match job.next_attempt(commit_entry) {
-                    NextAttempt::GoesOn(next) => Some(next),
-                    NextAttempt::HasEnded => None,
-                }
+                job.next_commit_entry(commit_entry)
             });
         let (commit_entry, version) = match entry.await {
             Ok(Ok(entry)) => entry,

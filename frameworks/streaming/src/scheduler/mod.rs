@@ -20,9 +20,11 @@
 //! | [`catalogue`], `http_api`, `metrics` | the status of all jobs, and the HTTP API |
 //! | `web_ui`, `audit_events` | the data that the masters' web UI and `proffer events` show |
 //! | `startup`, `program` | activation and standby; command-line arguments |
+//! | `aliases` | clear names for released variants and fields |
 //! | [`silence`], [`shortfall`] | deprecated |
 
 mod admission;
+mod aliases;
 mod audit_events;
 pub mod catalogue;
 mod change;

@@ -233,7 +233,7 @@ impl Record {
     /// Makes the next attempt start without state, with this planner version.
     pub(super) fn begin_without_state(&mut self, planner_version: u32) {
         self.set_planner(planner_version);
-        self.begin = Some(StartPoint::Anew);
+        self.begin = Some(StartPoint::WITHOUT_STATE);
     }
 
     /// Makes the next attempt start from a savepoint, with the planner version that wrote it.

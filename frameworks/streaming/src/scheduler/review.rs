@@ -128,7 +128,7 @@ impl Proposal<'_> {
         let new = script::program(&self.after.versions);
         let start = match &self.after.begin {
             None => self.entry.manifest.as_deref(),
-            Some(StartPoint::Anew) => None,
+            Some(StartPoint::WITHOUT_STATE) => None,
             Some(StartPoint::Savepoint(savepoint)) => Some(&*savepoint.manifest),
         };
         let old = start.and_then(|manifest| self.lineage.author_of(manifest));

@@ -1,7 +1,7 @@
 //! Conversion of Mesos task status updates to [`TaskEvent`]s for the job's state machine.
 //!
 //! `TaskEvent::Lost` covers every failure of a worker. Its [`Fault`] names the cause: `Own` is an error in the job
-//! itself, `Hopeless` is such an error that no retry can fix, `Agent` is a lost or drained agent, and `Others` is any
+//! itself, `PERMANENT` is such an error that no retry can fix, `Agent` is a lost or drained agent, and `Others` is any
 //! other external cause, such as a kill.
 
 use proffer_sdk::outcome::{self, Interruption, Outcome};
@@ -28,11 +28,11 @@ pub(super) fn to_event(status: &TaskStatus) -> Option<TaskEvent> {
         Outcome::Succeeded => Some(TaskEvent::Done),
         // The worker has used its grace period for a savepoint. This update can overtake the commit entry.
         Outcome::Killed | Outcome::Interrupted(_) if status.exit_status == Some(0) => Some(TaskEvent::Done),
-        // `NoRoom` makes the job look for new resources.
-        Outcome::NeverRan => Some(TaskEvent::NoRoom),
+        // `NOT_LAUNCHED` makes the job look for new resources.
+        Outcome::NeverRan => Some(TaskEvent::NOT_LAUNCHED),
         // A member of a gang that was never placed has no agent that could be lost.
         Outcome::Lost if status.agent_id.is_none() && status.state() == TaskState::TaskUnknown => {
-            Some(TaskEvent::NoRoom)
+            Some(TaskEvent::NOT_LAUNCHED)
         }
         Outcome::Killed | Outcome::Interrupted(Interruption::Preemption) => lost(Fault::Others),
         Outcome::Lost | Outcome::Interrupted(_) => lost(Fault::Agent),
@@ -79,7 +79,7 @@ mod tests {
                 ..TaskStatus::default()
             })
         };
-        assert_eq!(failed(65 << 8), Some(Fault::Hopeless));
+        assert_eq!(failed(65 << 8), Some(Fault::PERMANENT));
         assert_eq!(failed(9), Some(Fault::Others));
         assert_eq!(failed(11), Some(Fault::Own));
         let supervisor_died = fault(TaskState::TaskFailed, Some(Reason::ExecutorTerminated), "");
@@ -90,7 +90,7 @@ mod tests {
     fn terminations_are_classified_by_cause() {
         use TaskState::*;
         let failed = |message| fault(TaskFailed, Some(Reason::CommandExecutorFailed), message);
-        assert_eq!(failed("exited with code 65"), Some(Fault::Hopeless));
+        assert_eq!(failed("exited with code 65"), Some(Fault::PERMANENT));
         assert_eq!(failed("exited with code 71"), Some(Fault::Own));
         assert_eq!(failed("exited with code 75"), Some(Fault::Others));
         assert_eq!(failed("ended by signal 9 (SIGKILL)"), Some(Fault::Others));

@@ -161,6 +161,9 @@ pub enum Function {
 }
 
 impl Function {
+    pub(super) const GREATEST: Function = Function::Greatest(true);
+    pub(super) const LEAST: Function = Function::Greatest(false);
+
     /// Builds a call whose result may be NULL. The arguments must already have the expected types.
     pub(super) fn apply(self, arguments: Vec<super::Expr>, data_type: crate::batch::DataType) -> super::Expr {
         super::Expr::new_call(self, arguments, data_type, true)

@@ -1,6 +1,6 @@
 //! Reconciliation of a job with its desired state: stop, drain, update, rescale, and migration from draining agents.
 //!
-//! The desired state is stored in the job's record, as `wish`. A *placement* is the agent and resources of one worker.
+//! The desired state is stored in the job's record. A *placement* is the agent and resources of one worker.
 
 use proffer_sdk::offers::Placement;
 
@@ -82,7 +82,7 @@ impl Job {
                     .placements
                     .take_if(|placements| placements.len() != self.record.workers);
                 self.failures = Failures::default();
-                if self.record.wish == DesiredState::Stop {
+                if self.record.desired_state() == DesiredState::Stop {
                     // A waiting job has no workers, so it stops at its last snapshot without a new savepoint.
                     self.finish(now, Outcome::Stopped, effects);
                 }
@@ -219,7 +219,7 @@ impl Job {
         if active.processing_since.is_none() && self.status().is_some_and(|status| !status.troubles.is_empty()) {
             // The attempt is blocked on its snapshot store or a connector, perhaps forever, and has no progress for a
             // savepoint to keep.
-            if self.record.wish == DesiredState::Stop || !self.runs_current_program() {
+            if self.record.desired_state() == DesiredState::Stop || !self.runs_current_program() {
                 return self.kill_and_restart(now, effects);
             }
         }
@@ -227,14 +227,14 @@ impl Job {
             .stopping
             .as_ref()
             .is_some_and(|stopping| stopping.mode == Stop::Drain);
-        if is_draining && self.record.wish != DesiredState::Drain {
+        if is_draining && self.record.desired_state() != DesiredState::Drain {
             // A drain can be blocked, so a later change does not wait for it.
             return self.stop(now, Stop::Savepoint, None, effects);
         }
         if active.processing_since.is_none() || active.stopping.is_some() {
             return;
         }
-        match self.record.wish {
+        match self.record.desired_state() {
             DesiredState::Drain => return self.stop(now, Stop::Drain, None, effects),
             DesiredState::Stop => return self.stop(now, Stop::Savepoint, None, effects),
             DesiredState::Run => {}

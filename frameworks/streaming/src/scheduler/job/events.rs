@@ -1,7 +1,7 @@
 //! Event handlers of the job state machine: task updates, worker reports and snapshot commits.
 //!
 //! An *attempt* is one execution of the job. The *commit entry* is a key in the masters' state that points to the
-//! latest attempt and its latest committed snapshot. [`Effect::Keep`] persists the job's [`Record`].
+//! latest attempt and its latest committed snapshot.
 
 use proffer_sdk::offers::Placement;
 use proffer_stream_engine::state::manifest::attempt_of;
@@ -19,14 +19,20 @@ impl Job {
     /// Returns the initial commit entry of the next attempt. The attempt resumes from the latest snapshot, unless a
     /// user has requested a savepoint or empty state.
     pub fn next_attempt(&self, commit_entry: &CommitEntry) -> NextAttempt {
+        self.next_commit_entry(commit_entry)
+            .map_or(NextAttempt::HasEnded, NextAttempt::GoesOn)
+    }
+
+    /// Like [`Self::next_attempt`]. Returns `None` if the job has read all its input.
+    pub(in crate::scheduler) fn next_commit_entry(&self, commit_entry: &CommitEntry) -> Option<CommitEntry> {
         let last_attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let (epoch, manifest) = match &self.record.begin {
-            None if commit_entry.ended == Some(Ended::Finished) => return NextAttempt::HasEnded,
+            None if commit_entry.ended == Some(Ended::Finished) => return None,
             None => (commit_entry.epoch, commit_entry.manifest.clone()),
-            Some(StartPoint::Anew) => (0, None),
+            Some(StartPoint::WITHOUT_STATE) => (0, None),
             Some(StartPoint::Savepoint(savepoint)) => (savepoint.epoch, Some(savepoint.manifest.clone())),
         };
-        NextAttempt::GoesOn(CommitEntry {
+        Some(CommitEntry {
             attempt: commit_entry.attempt.max(last_attempt).saturating_add(1),
             epoch,
             manifest,
@@ -40,7 +46,7 @@ impl Job {
     fn savepoints_to_keep(&self, commit_entry: &CommitEntry) -> Vec<Savepoint> {
         let mut savepoints = commit_entry.savepoints.clone();
         savepoints.retain(|savepoint| Some(&savepoint.manifest) != self.temporary_savepoint.as_ref());
-        if self.record.begin != Some(StartPoint::Anew) {
+        if self.record.begin != Some(StartPoint::WITHOUT_STATE) {
             return savepoints;
         }
 
@@ -96,7 +102,7 @@ impl Job {
         self.blame_change(&failure);
         self.record.last_failure = Some(failure.text);
         self.record.failure_summary = Some(summary.to_owned());
-        effects.push(Effect::Keep);
+        effects.push(Effect::SAVE_RECORD);
     }
 
     /// Postpones the next launch.
@@ -135,7 +141,7 @@ impl Job {
                 self.merge_totals();
                 self.finish(now, Outcome::Finished, effects);
             }
-            Some(Ended::Savepoint) if self.record.wish == DesiredState::Stop => {
+            Some(Ended::Savepoint) if self.record.desired_state() == DesiredState::Stop => {
                 self.merge_totals();
                 self.finish(now, Outcome::Stopped, effects);
             }
@@ -166,7 +172,7 @@ impl Job {
         self.record_status(now, status, effects);
         if let Some(workers) = self.autoscale(now) {
             self.record.workers = workers;
-            effects.push(Effect::Keep);
+            effects.push(Effect::SAVE_RECORD);
             self.reconcile(now, effects);
         }
     }
@@ -227,7 +233,7 @@ impl Job {
     pub(in crate::scheduler) fn on_image_digest(&mut self, digest: &str, effects: &mut Vec<Effect>) {
         if self.rollout.image_digest.is_none() && self.runs_current_program() {
             self.rollout.image_digest = Some(digest.to_owned());
-            effects.push(Effect::Keep);
+            effects.push(Effect::SAVE_RECORD);
         }
     }
 
@@ -280,7 +286,7 @@ impl Job {
         active.processing_since = Some(now);
         if let Some(since) = self.interrupted_at.take() {
             self.record.last_gap_ms = Some(now.saturating_sub(since));
-            effects.push(Effect::Keep);
+            effects.push(Effect::SAVE_RECORD);
         }
     }
 
@@ -344,7 +350,7 @@ impl Job {
                 active.tasks[index] = Task::Terminated;
                 active.first_exit_at.get_or_insert(now);
             }
-            TaskEvent::NoRoom => {
+            TaskEvent::NOT_LAUNCHED => {
                 active.tasks[index] = Task::Terminated;
                 let failure = Failure::new(Fault::Others, "the resources were no longer available");
                 self.failures.record(0, &failure, None);
@@ -390,7 +396,7 @@ impl Job {
         if can_fail && self.failures.record_worker_error(attempt, failure) {
             self.record.last_failure = Some(failure.text.clone());
             self.record.failure_summary = Some(summary);
-            effects.push(Effect::Keep);
+            effects.push(Effect::SAVE_RECORD);
             self.give_up(now, failure, effects);
         }
     }

@@ -16,7 +16,7 @@ impl Job {
 
     /// Chooses the host for a job that is about to start without state.
     pub(in crate::scheduler) fn propose_state_host(&mut self, default_store: &str, host: &str) {
-        if self.rollout.state_host.is_none() && self.record.begin == Some(StartPoint::Anew) {
+        if self.rollout.state_host.is_none() && self.record.begin == Some(StartPoint::WITHOUT_STATE) {
             self.rollout.state_host = StateHost::new(self.store(default_store), host);
         }
     }
@@ -42,7 +42,7 @@ impl Job {
         }
         if state != self.rollout.state_host {
             self.rollout.state_host = state;
-            effects.push(Effect::Keep);
+            effects.push(Effect::SAVE_RECORD);
         }
     }
 
@@ -55,7 +55,7 @@ impl Job {
             .filter(|state| state.sharing == Sharing::Unknown)
         {
             state.sharing = Sharing::Shared;
-            effects.push(Effect::Keep);
+            effects.push(Effect::SAVE_RECORD);
         }
     }
 
@@ -91,7 +91,7 @@ impl Job {
             ..state
         });
         self.enter_waiting(now, now, None);
-        effects.push(Effect::Keep);
+        effects.push(Effect::SAVE_RECORD);
         true
     }
 

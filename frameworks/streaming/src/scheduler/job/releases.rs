@@ -54,7 +54,7 @@ impl Job {
     /// The release that wrote the snapshot from which the next attempt starts.
     fn snapshot_release(&self, agents: &AgentReleases) -> Option<Release> {
         let writer = attempt_of(match &self.record.begin {
-            Some(StartPoint::Anew) => return None,
+            Some(StartPoint::WITHOUT_STATE) => return None,
             Some(StartPoint::Savepoint(savepoint)) => &savepoint.manifest,
             None => self.commit_entry.manifest.as_ref()?,
         })?;

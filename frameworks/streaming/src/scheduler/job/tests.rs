@@ -121,7 +121,7 @@ impl Script {
                 let failure = Failure::new(Fault::Agent, "lost");
                 job.on_task_event(now, &task(index, attempt), TaskEvent::Lost(failure), &mut effects);
             }
-            ["no-room", index] => job.on_task_event(now, &task(index, attempt), TaskEvent::NoRoom, &mut effects),
+            ["no-room", index] => job.on_task_event(now, &task(index, attempt), TaskEvent::NOT_LAUNCHED, &mut effects),
             ["done", index] => job.on_task_event(now, &task(index, attempt), TaskEvent::Done, &mut effects),
             ["host", index, answer] => {
                 let probe = match answer {
@@ -156,7 +156,7 @@ impl Script {
             }
             ["drain"] => {
                 let mut record = job.record().clone();
-                record.wish = DesiredState::Drain;
+                record.set_desired_state(DesiredState::Drain);
                 job.changed(now, record, &mut effects);
             }
             ["tick"] => job.tick(now, &mut effects),
@@ -176,7 +176,7 @@ impl Script {
         }
         for effect in effects {
             let _ = match effect {
-                Effect::Keep => continue,
+                Effect::SAVE_RECORD => continue,
                 Effect::Kill(tasks) => write!(self.told, " kill({})", tasks.join(" ")),
                 Effect::Silent(agents) => write!(self.told, " silent({})", agents.join(" ")),
                 Effect::Stop(mode) => write!(self.told, " stop({mode:?})"),
@@ -513,7 +513,7 @@ fn an_attempt_starts_from_the_requested_point() {
         }
     };
     assert_eq!(begins(None), (10, 7, Some("m7".to_owned()), 1, None));
-    assert_eq!(begins(Some(StartPoint::Anew)), (10, 0, None, 2, None));
+    assert_eq!(begins(Some(StartPoint::WITHOUT_STATE)), (10, 0, None, 2, None));
     assert_eq!(
         begins(Some(StartPoint::Savepoint(savepoint))),
         (10, 4, Some("m4".to_owned()), 1, None)

@@ -93,9 +93,9 @@ impl Job {
         };
         if active.processing_since.is_none() {
             Some("its workers to start")
-        } else if self.record.wish == DesiredState::Drain {
+        } else if self.record.desired_state() == DesiredState::Drain {
             Some("the end of its input")
-        } else if self.record.wish == DesiredState::Stop || active.stopping.is_some() {
+        } else if self.record.desired_state() == DesiredState::Stop || active.stopping.is_some() {
             Some("a savepoint")
         } else if !self.runs_current_program() || active.placements.len() != self.record.workers {
             Some("resources")
@@ -145,13 +145,13 @@ impl Job {
         let verdict = self.verdict();
         if !verdict.is_pending() && self.rollout.changes.has_pending() {
             self.rollout.changes.decide(&verdict);
-            effects.push(Effect::Keep);
+            effects.push(Effect::SAVE_RECORD);
         }
         if self.has_ended() {
             self.rollout.trial.iter_mut().for_each(|trial| trial.fallback = None);
         } else if self.has_passed_trial() {
             self.rollout.trial = None;
-            effects.push(Effect::Keep);
+            effects.push(Effect::SAVE_RECORD);
         }
         if self.usable_fallback().is_none() {
             self.rollback_reason = None;
@@ -168,7 +168,7 @@ impl Job {
             return;
         };
         let mut reason = format!("after {} s, {}", blocked.deadline_ms / 1_000, verdict.reason);
-        if self.record.wish == DesiredState::Drain {
+        if self.record.desired_state() == DesiredState::Drain {
             let name = self.record.name();
             reason += &format!(
                 ". The job finishes once that is resolved; to keep its state, run `proffer stream stop {name}`"
@@ -179,7 +179,7 @@ impl Job {
         } else {
             self.rollout.changes.decide(&Verdict::new(ChangeState::Failed, reason));
             self.blocked = None;
-            effects.push(Effect::Keep);
+            effects.push(Effect::SAVE_RECORD);
         }
     }
 
@@ -202,7 +202,7 @@ impl Job {
         if self.is_held {
             return None;
         }
-        if self.record.wish != DesiredState::Run {
+        if self.record.desired_state() != DesiredState::Run {
             return self.ending_deadline_ms();
         }
         let trial = self
@@ -258,7 +258,7 @@ impl Job {
         };
         let has_cause = !self.problems().all(is_slow) || self.shortfall.is_some();
         // Workers that ignore a stop are killed, after a timeout that can be longer.
-        let is_outage = has_cause && self.record.wish == DesiredState::Drain;
+        let is_outage = has_cause && self.record.desired_state() == DesiredState::Drain;
         Some(if is_outage {
             OUTAGE_FACTOR * self.record.spec().silence_ms
         } else {
@@ -273,7 +273,7 @@ impl Job {
         }
         let failures_max = FAILURES_MAX.min(self.record.spec().restart.failures_max);
         let keeps_failing = self.failures.own() >= failures_max || self.failures.failed_starts() >= FAILED_STARTS_MAX;
-        if keeps_failing || failure.fault == Fault::Hopeless {
+        if keeps_failing || failure.fault == Fault::PERMANENT {
             self.rollback_reason = Some(self.failures.most_specific(failure).to_owned());
         }
         true

@@ -143,8 +143,8 @@ pub(super) fn choice(name: &str, mut values: Vec<Expr>) -> Result<Expr, CallErro
     with_typed_literals(&mut Vec::from_iter(&mut values))?;
     let common = common(values.iter(), &format!("the arguments of {name}"))?;
     let function = match name {
-        "GREATEST" => Function::Greatest(true),
-        "LEAST" => Function::Greatest(false),
+        "GREATEST" => Function::GREATEST,
+        "LEAST" => Function::LEAST,
         _ => Function::Coalesce,
     };
     if is_nested(&common) && function != Function::Coalesce {

@@ -35,7 +35,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
         Function::Coalesce => coalesce(operands, rows),
         Function::NullIf => compare(Comparison::Equal, &operands[1], &operands[2], rows)
             .and_then(|equal| nullif(&operands[0].to_array(rows), &equal)),
-        _ => greatest(*function == Function::Greatest(true), operands, rows),
+        _ => greatest(*function == Function::GREATEST, operands, rows),
     };
     result.unwrap_or_else(|_| new_null_array(data_type, rows))
 }

@@ -6,9 +6,7 @@ use crate::scheduler::STORE;
 
 /// Launches an attempt on the agents with these numbers.
 fn launch(job: &mut Job, agents: &[usize]) {
-    let NextAttempt::GoesOn(entry) = job.next_attempt(job.commit_entry()) else {
-        panic!("the job has ended")
-    };
+    let entry = job.next_commit_entry(job.commit_entry()).unwrap();
     let worker = |agent: &usize| Worker {
         task_id: format!("t{agent}"),
         agent_id: format!("a{agent}"),
@@ -74,7 +72,7 @@ fn a_job_that_misses_its_snapshot_elsewhere_waits_for_its_host() {
         assert_eq!(job.required_host(0), None);
         launch(&mut job, &[1]);
         if exits_first {
-            lose(&mut job, "t1", Fault::Hopeless);
+            lose(&mut job, "t1", Fault::PERMANENT);
         }
         report(&mut job, UNREADABLE_SNAPSHOT);
         assert_eq!(job.phase(), JobPhase::Waiting);
@@ -104,7 +102,7 @@ fn the_default_store_is_local_until_another_host_has_read_it() {
 #[test]
 fn workers_that_cannot_see_their_peers_files_move_to_one_host() {
     let mut job = Script::new("workers: 2").job;
-    job.record.begin = Some(StartPoint::Anew);
+    job.record.begin = Some(StartPoint::WITHOUT_STATE);
     job.propose_state_host("/srv/streams", "a0");
     launch(&mut job, &[0, 1]);
     report(&mut job, UNSHARED_STORE);
