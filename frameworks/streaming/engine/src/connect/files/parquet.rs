@@ -28,7 +28,7 @@ use super::source_file::SourceFile;
 use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, batch_with_rows, type_name};
 use crate::connect::{BoxError, ConnectError, OptionError, Progress, ReadResult, Split};
 use crate::encoding::rows::build_column;
-use crate::format::{Columns, DecodeError, check_types};
+use crate::format::{Columns, DecodeError, EXPANDED_BYTES_PER_READ, check_types};
 use crate::timestamp;
 
 /// The prefix of the footer keys with [`Partition::exact_values`]. The name of the column follows it.
@@ -67,6 +67,7 @@ fn reader(
 ) -> Result<ParquetRecordBatchReader, BoxError> {
     let mask = ProjectionMask::roots(&footer.descriptor, roots.iter().copied());
     check_compression(&footer.metadata, &mask)?;
+    let batch_rows = rows_per_read(&footer.metadata, &mask);
     let levels = parquet_to_arrow_field_levels(&footer.descriptor, mask, Some(&footer.fields))?;
     let rows = usize::try_from(rows)?;
     let rest = usize::try_from(footer.metadata.file_metadata().num_rows())?.saturating_sub(rows);
@@ -77,8 +78,25 @@ fn reader(
     };
     let selection = (rows > 0).then_some(after_skip);
     Ok(ParquetRecordBatchReader::try_new_with_row_groups(
-        &levels, &pages, ROWS_MAX, selection,
+        &levels, &pages, batch_rows, selection,
     )?)
+}
+
+/// The number of rows that fill one read, in the row group whose rows are the largest on average.
+fn rows_per_read(metadata: &ParquetMetaData, mask: &ProjectionMask) -> usize {
+    let mut row_bytes_max = 1;
+    for group in metadata.row_groups() {
+        let mut group_bytes: i64 = 0;
+        for (leaf, column) in group.columns().iter().enumerate() {
+            if mask.leaf_included(leaf) {
+                // A dictionary stores a repeated value once. Only newer writers record the size of all repetitions.
+                let decoded_bytes = column.unencoded_byte_array_data_bytes().unwrap_or(0);
+                group_bytes = group_bytes.saturating_add(decoded_bytes.max(column.uncompressed_size()));
+            }
+        }
+        row_bytes_max = row_bytes_max.max(group_bytes / group.num_rows().max(1));
+    }
+    ((EXPANDED_BYTES_PER_READ / row_bytes_max.unsigned_abs()) as usize).clamp(1, ROWS_MAX)
 }
 
 /// Checks that Parquet supports the type of each column that the job uses, and returns a copy of `columns`.
@@ -411,6 +429,29 @@ mod tests {
     use super::*;
     use crate::batch::EVENT_TIME;
     use crate::connect::{SourceContext, Waker, open_source};
+
+    #[test]
+    fn large_values_shorten_a_read_with_or_without_a_dictionary() {
+        let values = arrow_array::StringArray::from(vec!["x".repeat(500_000); 20]);
+        let batch = RecordBatch::try_from_iter([("text", Arc::new(values) as ArrayRef)]).unwrap();
+        for has_dictionary in [false, true] {
+            let file = tempfile::tempfile().unwrap();
+            let properties = WriterProperties::builder()
+                .set_dictionary_enabled(has_dictionary)
+                .build();
+            let mut writer = ArrowWriter::try_new(&file, batch.schema(), Some(properties)).unwrap();
+            writer.write(&batch).unwrap();
+            writer.close().unwrap();
+
+            let file = Cursor::new(file);
+            let footer = Footer::read(&file).unwrap();
+            let batches = reader(file, &footer, &[0].into(), 0).unwrap();
+            assert_eq!(
+                Vec::from_iter(batches.map(|batch| batch.unwrap().num_rows())),
+                [8, 8, 4]
+            );
+        }
+    }
 
     const FOR_EVER: i64 = 253_402_214_400_000;
 
