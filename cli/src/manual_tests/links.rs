@@ -15,7 +15,7 @@ const PLACEHOLDER: &str = "NAME";
 const FOLDERS: [&str; 4] = ["", "master", "agent", "docs"];
 
 /// Adds the pages of a folder.
-fn list(folder: &Path, with_all_below: bool, pages: &mut Vec<PathBuf>) {
+pub(super) fn list(folder: &Path, with_all_below: bool, pages: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("the docs folder is readable") {
         let path = entry.expect("the docs folder is readable").path();
         if path.is_dir() && with_all_below {
@@ -148,6 +148,8 @@ fn pages_that_sources_name_are_there() {
 fn contributors_are_sent_to_places_that_are_there() {
     let mut pages = Vec::new();
     list(&repository().join("docs/contributing"), false, &mut pages);
+    // The names with a slash on this page are keys and labels of stored data.
+    pages.retain(|page| !page.ends_with("stored-formats.md"));
     let mut count = 0;
     for page in pages {
         for place in mentioned_paths(&read(&page)) {

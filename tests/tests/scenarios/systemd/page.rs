@@ -82,9 +82,12 @@ impl<'a> Page<'a> {
         Ok(())
     }
 
-    /// Fails if the page has a block that no step of the test has run.
+    /// Fails if a section has a block that no step of the test has run. The example below the title is no procedure.
     pub(super) fn finish(self) -> anyhow::Result<()> {
-        let left = self.blocks.iter().filter(|block| !block.has_run);
+        let left = self
+            .blocks
+            .iter()
+            .filter(|block| !block.has_run && block.headings.len() > 1);
         let left: Vec<_> = left.map(|block| &block.script).collect();
         ensure!(left.is_empty(), "these blocks have not run: {left:#?}");
         Ok(())
