@@ -18,6 +18,12 @@ const COMMON: [&str; 8] = [
 
 const INTRODUCTION: &str = "# Commands and flags
 
+This page lists every command of `proffer` with its arguments. `--help` prints them for one command:
+
+```sh
+proffer service run --help
+```
+
 [The `proffer` command](commands.md) explains the options that most commands share: `--master`, `--context`, `--timeout`, \
 `--watch`, `--framework`, `--control` and `-o`. The flags of masters, agents and schedulers are their [settings](settings.md).
 ";

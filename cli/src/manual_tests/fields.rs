@@ -5,6 +5,31 @@ use serde_json::Value;
 
 use super::{assert_is_current, header, read, repository, row};
 
+const FIELDS_INTRODUCTION: &str = "# Fields of a service
+
+This page lists every field of a service's file. A dot marks a nested field, and `[]` the items of a list.
+So `ports[].name` and `update.min_ready_seconds` are written like this:
+
+```yaml
+id: web
+command: exec python3 -m http.server $PORT_HTTP
+ports: [{name: http}]
+update: {min_ready_seconds: 5}
+```
+
+[Specification](specification.md) explains templates. `proffer service schema` prints the fields as a JSON schema, for editors.
+";
+
+const OPTIONS_INTRODUCTION: &str = "# Options and actions of the built-in packages
+
+Options adapt a package when you install or upgrade it, and [actions](actions.md) are operations such as a backup.
+
+```sh
+proffer package show postgres    # prints the options and actions of one package
+proffer package install postgres --set database=shop --set mem=2GiB
+```
+";
+
 /// Follows a reference to a definition.
 fn resolve<'a>(schema: &'a Value, field: &'a Value) -> &'a Value {
     let pointer = field["$ref"].as_str().and_then(|reference| reference.strip_prefix('#'));
@@ -76,10 +101,7 @@ fn describe<'a>(
 #[test]
 fn the_page_of_service_fields_is_current() {
     let schema = serde_json::from_str(&read(&repository().join("frameworks/services/service.schema.json"))).unwrap();
-    let mut page =
-        "# Fields of a service\n\n[Specification](specification.md) has an example, and explains templates. \
-                    `proffer service schema` prints these fields as a JSON schema, for editors.\n"
-            .to_owned();
+    let mut page = FIELDS_INTRODUCTION.to_owned();
     page += &header(&["field", "accepted", "default", "meaning"]);
     describe(&schema, "", &schema, &mut Vec::new(), &mut page);
     assert_is_current("reference/services/fields.md", &page);
@@ -112,8 +134,7 @@ fn options(title: &str, options: &[(String, OptionSpec)]) -> String {
 
 #[test]
 fn the_page_of_package_options_is_current() {
-    let mut page =
-        "# Options and actions of the built-in packages\n\n`proffer package show NAME` prints the same.\n".to_owned();
+    let mut page = OPTIONS_INTRODUCTION.to_owned();
     for name in Package::built_in_names() {
         let package = Package::built_in(name).unwrap().unwrap();
         page += &format!(

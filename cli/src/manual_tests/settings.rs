@@ -8,7 +8,13 @@ use crate::multicall::PROGRAMS;
 
 const INTRODUCTION: &str = "# Settings
 
-[Configuration](cluster/configuration.md) explains how to set them with flags, variables and files, and the forms of values.
+This page lists every setting of masters, agents and schedulers. For example, the setting `gc-delay` is this flag:
+
+```sh
+proffer agent --master n1:5050 --gc-delay 2d
+```
+
+[Configuration](cluster/configuration.md) explains flags, variables and files, and the forms of values.
 ";
 
 /// The name of each program, its heading, and the pages that explain its settings.

@@ -29,8 +29,21 @@ pub fn assert_is_current(page: &str, tests: &str, content: &str) {
 pub fn assert_metrics_are_current(page: &str, tests: &str, subject: &str, rows: &str) {
     let rows = rows.split_inclusive('\n');
     let rows = rows.filter(|row| page == "masters" || !row.starts_with("| `process_"));
+    let (result, query) = match page {
+        "masters" => ("the agents that do not respond", "max(proffer_master_agents_silent)"),
+        "agents" => ("the CPUs in use", "sum(rate(proffer_agent_used_cpu_seconds_total[5m]))"),
+        "services" => (
+            "the services without a ready instance",
+            "proffer_services_instances_ready == 0",
+        ),
+        "jobs" => ("the failed jobs", "proffer_jobs_failed == 1"),
+        "streaming" => ("the jobs that do not run", "proffer_stream_job_up == 0"),
+        _ => panic!("the page `{page}` needs an example query"),
+    };
     let content = format!(
-        "# Metrics of {subject}\n\n[Metrics](README.md) explains how to collect and aggregate them.\n\n\
+        "# Metrics of {subject}\n\nUse these metrics for alerts and dashboards about {subject}. \
+         [Metrics](README.md) explains how to collect and aggregate them. This query shows {result}:\n\n\
+         ```promql\n{query}\n```\n\n\
          | metric | type | meaning |\n|---|---|---|\n{}",
         String::from_iter(rows)
     );
