@@ -8,6 +8,7 @@ mod fields;
 mod guarantees;
 mod limits;
 mod links;
+mod openings;
 #[cfg(all(feature = "services", feature = "jobs", feature = "streaming"))]
 mod settings;
 
