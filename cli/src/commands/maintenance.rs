@@ -136,6 +136,8 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
             if !force {
                 warn_without_agent(&cluster, &machines).await;
             }
+            #[cfg(feature = "jobs")]
+            maintenance_guard::warn_about_results(&cluster, &resolve_machines(&cluster, &machines).await).await;
             Ok(())
         }
         MaintenanceCommand::Unschedule { cluster, machines } => update_schedule(&cluster, &machines, None).await,

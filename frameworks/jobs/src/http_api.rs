@@ -54,6 +54,12 @@ struct FilePart {
 }
 
 #[derive(serde::Deserialize)]
+struct OutputFilter {
+    #[serde(default)]
+    superseded: bool,
+}
+
+#[derive(serde::Deserialize)]
 struct AgentFilter {
     agent: Option<String>,
 }
@@ -294,11 +300,15 @@ async fn search_outputs(session: &Session, id: &str) -> Result<(), RequestError>
     Ok(())
 }
 
-async fn list_outputs(Transfer(session): Transfer, Path(id): Path<String>) -> Reply<Vec<StepOutputs>> {
+async fn list_outputs(
+    Transfer(session): Transfer,
+    Path(id): Path<String>,
+    Query(OutputFilter { superseded }): Query<OutputFilter>,
+) -> Reply<Vec<StepOutputs>> {
     // The list itself needs no master.
     let _ = search_outputs(&session, &id).await;
     session
-        .read(move |jobs, caller| jobs.list_outputs(caller, &id))
+        .read(move |jobs, caller| jobs.list_outputs(caller, &id, superseded))
         .await
         .map(Json)
 }

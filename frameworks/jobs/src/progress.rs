@@ -55,7 +55,10 @@ pub(crate) struct Progress {
     /// The checksums of the outputs of those attempts. Older agents report none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) manifests: BTreeMap<u32, String>,
-    /// The suffixes of the attempts whose outputs a retry has discarded, until their tasks succeed again.
+    /// The outputs from before a `job retry`. They can be downloaded until their tasks succeed again, but are no inputs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) superseded: BTreeMap<u32, OutputLocation>,
+    /// The suffixes of the attempts whose outputs agents must delete, until their tasks succeed again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) discarded: BTreeMap<u32, String>,
     /// Sorted by cause.
@@ -67,6 +70,14 @@ pub(crate) struct Progress {
     /// The index and the message of the latest problem with a start, until that task runs.
     #[serde(skip)]
     pub(crate) start_problem: Option<(u32, String)>,
+}
+
+/// The attempt that has the outputs of a task.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct OutputLocation {
+    pub(crate) suffix: String,
+    pub(crate) agent_id: String,
+    pub(crate) manifest: Option<String>,
 }
 
 /// A launched task.
@@ -130,6 +141,7 @@ impl Progress {
             succeeded: chunks.iter().flat_map(|chunk| chunk.succeeded.ranges()).collect(),
             sandboxes: chunks.iter().flat_map(|chunk| chunk.sandboxes.clone()).collect(),
             manifests: chunks.iter().flat_map(|chunk| chunk.manifests.clone()).collect(),
+            superseded: chunks.iter().flat_map(|chunk| chunk.superseded.clone()).collect(),
             discarded: chunks.iter().flat_map(|chunk| chunk.discarded.clone()).collect(),
             failed: failed
                 .into_iter()
@@ -163,6 +175,7 @@ impl Progress {
             succeeded: self.succeeded.within(range()),
             sandboxes: within(&self.sandboxes, range()),
             manifests: within(&self.manifests, range()),
+            superseded: within(&self.superseded, range()),
             discarded: within(&self.discarded, range()),
             failed: failed.filter(|(_, indices)| !indices.is_empty()).collect(),
             unlaunched: self.unlaunched.within(range()),
@@ -207,6 +220,7 @@ impl Progress {
     /// The chunks that must be stored.
     pub(crate) fn stored_chunks(&self, spec: &StepSpec) -> BTreeSet<u32> {
         let mut chunks = chunks_of(&spec.indices().without(&self.unstarted));
+        chunks.extend(self.superseded.keys().map(|index| chunk_of(*index)));
         chunks.extend(self.discarded.keys().map(|index| chunk_of(*index)));
         chunks
     }
@@ -297,6 +311,9 @@ impl Progress {
             Ok(()) => {
                 self.succeeded.add(&Indices::one(index));
                 self.discarded.remove(&index);
+                if spec.gang.is_none() {
+                    self.superseded.remove(&index);
+                }
                 self.sandboxes
                     .extend((!spec.outputs.is_empty()).then_some((index, (suffix, agent_id))));
             }
@@ -314,6 +331,8 @@ impl Progress {
                     .map(|index| (index, retry))
                     .collect();
             }
+            // A member's success replaces earlier outputs only if its gang is not retried.
+            self.superseded.retain(|index, _| !self.succeeded.contains(*index));
         }
     }
 
@@ -363,15 +382,53 @@ impl Progress {
         }
     }
 
-    /// Marks the outputs of tasks for deletion.
-    pub(crate) fn discard(&mut self, indices: &Indices) {
+    /// The current outputs of a task, or else the superseded ones.
+    pub(crate) fn output_location(&self, index: u32) -> Option<OutputLocation> {
+        let Some((suffix, agent_id)) = self.sandboxes.get(&index).cloned() else {
+            return self.superseded.get(&index).cloned();
+        };
+        Some(OutputLocation {
+            suffix,
+            agent_id,
+            manifest: self.manifests.get(&index).cloned(),
+        })
+    }
+
+    /// Returns true if the waiting tasks free as many outputs as they write.
+    pub(crate) fn only_replaces_outputs(&self) -> bool {
+        self.waiting() <= self.superseded.len() as u64
+    }
+
+    /// Makes tasks unstarted for `job retry`, and keeps their outputs until they are replaced.
+    pub(crate) fn repeat(&mut self, indices: &Indices) {
+        let mut kept = Vec::from_iter(self.sandboxes.keys().copied());
+        kept.retain(|index| indices.contains(*index) && !self.discarded.contains_key(index));
+        for index in kept {
+            if let Some(location) = self.output_location(index) {
+                self.superseded.insert(index, location);
+            }
+            self.sandboxes.remove(&index);
+        }
+        self.reset(indices);
+    }
+
+    /// Marks all outputs for deletion, including the superseded ones.
+    pub(crate) fn discard_all(&mut self, spec: &StepSpec) {
+        for (index, location) in std::mem::take(&mut self.superseded) {
+            self.discarded.insert(index, location.suffix);
+        }
+        self.discard(&spec.indices());
+    }
+
+    /// Marks the current outputs of tasks for deletion.
+    fn discard(&mut self, indices: &Indices) {
         let selected = self.sandboxes.iter().filter(|(index, _)| indices.contains(**index));
         self.discarded
             .extend(selected.map(|(index, (suffix, _))| (*index, suffix.clone())));
     }
 
     /// Makes tasks unstarted, discards their results and forgets their used retries. None of them may be active.
-    pub(crate) fn reset(&mut self, indices: &Indices) {
+    fn reset(&mut self, indices: &Indices) {
         self.retrying.retain(|index, _| !indices.contains(*index));
         self.discard(indices);
         self.sandboxes.retain(|index, _| !indices.contains(*index));

@@ -62,6 +62,8 @@ pub(crate) struct Queue {
     clock: clock::ClockWatch,
     /// The roles that have no room for more results. Their steps with outputs wait.
     pub(crate) full_roles: BTreeSet<String>,
+    /// The steps that wait because the agent of an input is down, by run and position, each with the explanation.
+    pub(crate) unavailable_inputs: BTreeMap<(RunKey, usize), String>,
     /// True if runs have given up results, so that the agents should be called.
     pub(crate) has_released_results: bool,
     /// True while [`Key::SharedNames`] exists.
@@ -234,8 +236,9 @@ impl Queue {
         let run = &self.runs[&key];
         let (progress, spec) = (&run.steps[step], &run.spec.steps[step]);
         let count = progress.launchable(spec, now);
-        let has_room = spec.outputs.is_empty() || !self.full_roles.contains(run.spec.role());
-        (count > 0 && has_room).then(|| Launchable {
+        let lacks_room = self.full_roles.contains(run.spec.role()) && run.adds_outputs(step);
+        let lacks_inputs = self.unavailable_inputs.contains_key(&(key, step));
+        (count > 0 && !lacks_room && !lacks_inputs).then(|| Launchable {
             key,
             step,
             count,
@@ -319,6 +322,7 @@ impl Queue {
     ) -> Option<&mut SampleFailure> {
         let (key, step, index) = self.find_attempt(task_id)?;
         self.dirty.insert(Key::Tasks(key, step, chunk_of(index)));
+        self.has_released_results |= self.runs[&key].steps[step].superseded.contains_key(&index);
         let has_changed_examples = self.run_mut(key).finish_task(now, step, index, outcome, message);
         self.finish_run_if_done(now, key);
         if !has_changed_examples {

@@ -1,7 +1,7 @@
 //! The state with which a run continues after `job retry`.
 //!
 //! A step that depends on an unfinished step has no results. So if a task runs again, all steps downstream of it start
-//! over, and their conditions are evaluated again.
+//! over, and their conditions are evaluated again. The earlier outputs of each task stay until it has succeeded again.
 
 use std::collections::BTreeSet;
 
@@ -59,9 +59,9 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
             required = all.clone();
         }
         if finished.record.is_cleaned {
-            progress.discard(&all);
+            progress.discard_all(step_spec);
         }
-        progress.reset(&required);
+        progress.repeat(&required);
         progress.start_problem = None;
         if state == StepState::Waiting {
             // Unstarted tasks that are not selected must not start.
@@ -81,6 +81,7 @@ pub(crate) fn retry(finished: &Run, options: &RetryOptions, lost: &BTreeSet<Stri
     }
     run.remove_stale_examples();
     run.record.is_cleaned = false;
+    run.is_retried = true;
     let has_results = |step: usize| !run.steps[step].succeeded.is_empty();
     let changed = spec.changed(options, &first_steps, has_results)?;
     run.set_spec(changed);

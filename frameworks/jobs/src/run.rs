@@ -50,6 +50,8 @@ pub(crate) struct Run {
     used_size: OnceLock<u64>,
     /// The checksum of the specification.
     pub(crate) checksum: u32,
+    /// True if this process has retried the run. Agents may then have two outputs of a task for a few seconds.
+    pub(crate) is_retried: bool,
 }
 
 /// The stored state of a run, apart from its specification and its tasks.
@@ -101,6 +103,7 @@ impl Run {
             base_size: size_of_spec(&spec),
             used_size: OnceLock::new(),
             checksum: checksum(&*spec),
+            is_retried: false,
             spec,
             record,
         }
@@ -149,11 +152,17 @@ impl Run {
     /// The agent id of each attempt that has succeeded with outputs.
     pub(crate) fn output_holders(&self) -> impl Iterator<Item = &String> {
         let places = self.steps.iter().flat_map(|step| step.sandboxes.values());
-        places.map(|(_, agent_id)| agent_id)
+        let superseded = self.steps.iter().flat_map(|step| step.superseded.values());
+        places
+            .map(|(_, agent_id)| agent_id)
+            .chain(superseded.map(|location| &location.agent_id))
     }
 
     pub(crate) fn output_count(&self) -> usize {
-        self.steps.iter().map(|step| step.sandboxes.len()).sum()
+        self.steps
+            .iter()
+            .map(|step| step.sandboxes.len() + step.superseded.len())
+            .sum()
     }
 
     /// Returns true if agents keep outputs, or the logs of failed tasks, for this run.
@@ -162,12 +171,22 @@ impl Run {
         !self.record.is_cleaned && (self.output_count() > 0 || failed.any(|(cause, _)| cause.has_output()))
     }
 
-    /// Returns true if a task with outputs has yet to start.
+    /// The positions of the steps with tasks that have yet to start.
+    pub(crate) fn steps_to_start(&self) -> Vec<usize> {
+        let states = self.step_states();
+        (0..states.len())
+            .filter(|&step| !states[step].is_final() && !self.is_cancelled(step) && self.steps[step].waiting() > 0)
+            .collect()
+    }
+
+    /// Returns true if a step must wait while its role is at its disk quota. One that only replaces outputs must not,
+    /// because it would wait for the room that it frees.
+    pub(crate) fn adds_outputs(&self, step: usize) -> bool {
+        !self.spec.steps[step].outputs.is_empty() && !self.steps[step].only_replaces_outputs()
+    }
+
     pub(crate) fn needs_room_for_outputs(&self) -> bool {
-        self.step_states().into_iter().enumerate().any(|(step, state)| {
-            let has_tasks_to_start = !state.is_final() && !self.is_cancelled(step) && self.steps[step].waiting() > 0;
-            has_tasks_to_start && !self.spec.steps[step].outputs.is_empty()
-        })
+        self.steps_to_start().into_iter().any(|step| self.adds_outputs(step))
     }
 
     /// The number of chunks of task states. It is zero until a task is launched or cancelled.

@@ -8,6 +8,7 @@ mod demand;
 mod files;
 mod launch_progress;
 mod launching;
+mod lost_results;
 mod owners;
 mod preflight;
 mod queries;
@@ -17,6 +18,7 @@ mod results;
 mod results_quota;
 mod service_values;
 mod task;
+mod unavailable_inputs;
 mod wait_reasons;
 
 use std::collections::BTreeSet;
@@ -149,6 +151,7 @@ impl Jobs {
     /// Applies the changes of the queue, and declares all waiting tasks.
     async fn sync(&mut self, context: &mut Context<Request>) {
         if self.apply_changes(context).await.is_some() {
+            self.update_unavailable_inputs().await;
             self.declare_demand(context);
         }
     }
@@ -241,7 +244,7 @@ impl Scheduler for Jobs {
         if status.state() == TaskState::TaskStarting {
             self.deliver_files(context, &status).await;
         }
-        self.observe_results(&mut status);
+        self.observe_results(context.publisher(), &mut status);
         let outcome = cause::outcome(&status);
         self.observe_start(&mut status, outcome);
         self.observe_agent(&status, outcome).await;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proffer_files::platform::permissions;
+use proffer_jobs::Indices;
 use proffer_jobs::outputs::{CHUNK_BYTES, StepOutputs, TaskOutputs};
 use proffer_units::{format_bytes, hex};
 use ring::digest::{Context, SHA256};
@@ -58,7 +59,8 @@ struct Totals {
 pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Failure> {
     let status = target.run_status().await?;
     let route = format!("{}/outputs", path(status.stable_id()));
-    let steps: Vec<StepOutputs> = target.scheduler.request("GET", &route, None).await?;
+    let list_route = format!("{route}?superseded=true");
+    let steps: Vec<StepOutputs> = target.scheduler.request("GET", &list_route, None).await?;
     let root = match &args.to {
         Some(directory) => directory.clone(),
         // An id with a team gives a directory for each team.
@@ -71,6 +73,7 @@ pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Fail
         .filter(|step| args.step.as_ref().is_none_or(|name| *name == step.name))
     {
         incomplete += step.incomplete.iter().filter(is_selected).count();
+        warn_about_superseded(step, args.index);
         for index in step.succeeded.iter().filter(is_selected) {
             let mut destination = root.clone();
             destination.extend((status.steps.len() > 1).then_some(checked_relative_path(&step.name)?));
@@ -84,8 +87,7 @@ pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Fail
         }
     }
     if tasks.is_empty() && incomplete == 0 {
-        let text = format!("no selected task of {} has run with the field `outputs`", status.id);
-        return Err(Failure::not_found(text));
+        return Err(nothing_selected(&status.id, &steps));
     }
     let totals = copy_all(target, tasks).await?;
     let noun = if totals.files == 1 { "file" } else { "files" };
@@ -112,6 +114,29 @@ pub(super) async fn run(target: &Target, args: &DownloadArgs) -> Result<(), Fail
             "the download is incomplete: {incomplete} of the selected tasks did not succeed or have not finished"
         ))),
     }
+}
+
+/// The scheduler lists a task with outputs from before a retry as both succeeded and incomplete.
+fn warn_about_superseded(step: &StepOutputs, selected: Option<u32>) {
+    let mut superseded = step.incomplete.clone();
+    superseded.retain(|index| selected.is_none_or(|selected| selected == *index));
+    superseded.retain(|index| step.succeeded.binary_search(index).is_ok());
+    if !superseded.is_empty() {
+        warn(format!(
+            "step {}, index {}: the outputs are from before a retry that has not replaced them",
+            step.name,
+            Indices::from_iter(superseded)
+        ));
+    }
+}
+
+fn nothing_selected(id: &str, steps: &[StepOutputs]) -> Failure {
+    let mut parts = vec![format!("no selected task of {id} has run with the field `outputs`")];
+    for step in steps.iter().filter(|step| !step.succeeded.is_empty()) {
+        let indices: Indices = step.succeeded.iter().copied().collect();
+        parts.push(format!("the step {} has outputs for index {indices}", step.name));
+    }
+    Failure::not_found(parts.join("; "))
 }
 
 async fn copy_all(target: &Target, mut tasks: Vec<TaskDownload>) -> Result<Totals, Failure> {

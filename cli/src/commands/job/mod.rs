@@ -369,10 +369,16 @@ pub(crate) async fn run(command: JobCommand) -> Result<ExitCode, Failure> {
 
 /// Prints the plan of a job. A submission always starts a run, or replaces the schedule.
 async fn plan(scheduler: &JobScheduler, spec: Value, format: Format) -> Result<Verdict, Failure> {
+    let parsed = proffer_jobs::spec::JobSpec::from_value(spec.clone()).ok();
+    let keep_seconds = serde_json::json!(parsed)["keep_results"].as_f64();
     let planned: Accepted<JobStatus> = scheduler.request("POST", "/v1/plan", Some(spec)).await?;
     let has_warnings = !planned.warnings.is_empty();
     let status = print_warnings(planned);
     listing::plan(format, &status)?;
+    if let Some(seconds) = keep_seconds {
+        let period = proffer_units::format_duration(std::time::Duration::from_secs_f64(seconds));
+        eprintln!("note: results are kept for {period} after the run has finished");
+    }
     let is_blocked = has_warnings || status.steps.iter().any(|step| step.reason.is_some());
     Ok(if is_blocked { Verdict::Blocked } else { Verdict::Changed })
 }

@@ -6,12 +6,15 @@ use proffer_jobs::outputs::KeptResults;
 use proffer_proto::v1::AgentId;
 
 use super::{DEFAULT_FRAMEWORK, JobScheduler, SchedulerClient, decode, percent_encoded};
-use crate::commands::{ClusterArgs, OrFail, abbreviated_list};
+use crate::commands::{ClusterArgs, OrFail};
 use crate::exit::Failure;
 use crate::output::printable;
 
 /// These commands must work while the scheduler does not.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The number of runs that a warning names.
+const NAMED_MAX: usize = 200;
 
 /// Asks the default scheduler. A cluster without one has no results.
 pub(crate) async fn kept(cluster: &ClusterArgs, agent: Option<&AgentId>) -> Result<KeptResults, Failure> {
@@ -39,14 +42,19 @@ pub(crate) async fn kept(cluster: &ClusterArgs, agent: Option<&AgentId>) -> Resu
 /// Names the runs whose results become unavailable with an agent.
 pub(crate) async fn warn_before_retirement(cluster: &ClusterArgs, agent: &AgentId) {
     let warning = match kept(cluster, Some(agent)).await {
+        Ok(kept) if kept.runs.is_empty() => return,
         Ok(kept) => {
-            let Some(runs) = abbreviated_list(kept.runs.iter().map(String::as_str)) else {
-                return;
-            };
+            let mut runs = kept.runs;
+            if runs.len() > NAMED_MAX {
+                let more = runs.split_off(NAMED_MAX).len();
+                runs.push(format!(
+                    "and {more} more, which the scheduler's route /v1/results?agent={agent} lists"
+                ));
+            }
             format!(
-                "agent {agent} has the only copy of unexpired results of {runs}. They are available only while an agent \
-                 runs with its work directory. `proffer job download ID` saves outputs, and `proffer job retry \
-                 ID` writes lost ones again"
+                "agent {agent} has the only copy of unexpired results of {}. `proffer job download ID` saves outputs \
+                 only while an agent runs with its work directory. Otherwise `proffer job retry ID` writes them again",
+                runs.join(", ")
             )
         }
         Err(failure) => format!("failed to check agent {agent} for results of batch jobs: {failure}"),

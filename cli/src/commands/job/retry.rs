@@ -28,6 +28,9 @@ pub(crate) struct RetryArgs {
     /// Job file or script that replaces the run's specification. Its steps and arrays must be the same.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// New output, in place of the earlier ones, if the step keeps no successful task; can be repeated.
+    #[arg(long, value_name = "PATH")]
+    outputs: Vec<String>,
     #[command(flatten)]
     step: StepFlags,
     #[command(flatten)]
@@ -43,7 +46,11 @@ pub(super) async fn run(target: &Target, args: &RetryArgs) -> Result<(), Failure
         .as_ref()
         .map(|path| read_file(path, &args.command, args.request.request_id.as_deref()));
     let (job, directory) = file.transpose()?.unzip();
-    let others = json!({ "argv": job.is_none().then_some(&args.command), "priority": args.priority });
+    let others = json!({
+        "argv": job.is_none().then_some(&args.command),
+        "priority": args.priority,
+        "outputs": args.outputs,
+    });
     let mut options = RetryOptions {
         tasks: args.selection.to_selection(),
         force: args.force,

@@ -127,7 +127,7 @@ fn the_description_is_current() {
     api.route("POST /v1/jobs/{id}/clean", "clean_run", "Deletes the results of a run")
         .optional::<String>("request_id").returns::<Accepted<Cleaned>>(200);
     api.route("GET /v1/jobs/{id}/outputs", "list_outputs", "Lists the steps with outputs")
-        .returns::<Vec<StepOutputs>>(200);
+        .optional::<bool>("superseded").returns::<Vec<StepOutputs>>(200);
     api.route("GET /v1/jobs/{id}/outputs/{step}/{index}", "list_task_outputs", "Lists the outputs of a task")
         .returns::<TaskOutputs>(200);
     api.route("GET /v1/jobs/{id}/outputs/{step}/{index}/file", "read_output", "Reads a part of an output")

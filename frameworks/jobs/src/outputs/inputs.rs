@@ -110,6 +110,11 @@ impl Inputs {
         access: &mut AccessClient,
         source: &Source,
     ) -> Result<Result<Input, InputProblem>, CallError> {
+        let Some(agent) = self.agents.get(&source.agent_id) else {
+            return Ok(Err(InputProblem::Unavailable(
+                "their agent is down or was removed".to_owned(),
+            )));
+        };
         let request = PassRequest {
             agent_id: source.agent_id.clone(),
             right: Some(Right::Read.into()),
@@ -120,9 +125,6 @@ impl Inputs {
             // The agent may return under a new id.
             Err(CallError::Rejected(reason)) => return Ok(Err(InputProblem::Unavailable(reason))),
             scoped => scoped?,
-        };
-        let Some(agent) = self.agents.get(&source.agent_id) else {
-            return Ok(Err(InputProblem::Unavailable("their agent is down".to_owned())));
         };
         Ok(Ok(Input {
             directory: match source.is_indexed {
@@ -166,8 +168,9 @@ impl Inputs {
             |agent| agent.hostname.clone(),
         );
         format!(
-            "the outputs of {step}.{index} on {place} {state}: {reason}. `proffer job retry {}` repeats the tasks whose \
-             outputs are lost; add `--step {step} --index {index}` to repeat this one in any case",
+            "the outputs of {step}.{index} on {place} {state}: {reason}. Once the run has finished or is cancelled, \
+             `proffer job retry {}` repeats the tasks whose outputs are lost; add `--step {step} --index {index}` to \
+             repeat this one in any case",
             self.run_id
         )
     }

@@ -65,6 +65,8 @@ pub(crate) struct Revision {
     pub(crate) key: u64,
     /// The checksum of the discarded attempts.
     pub(crate) discarded: u32,
+    /// The number of outputs that a retry has yet to replace.
+    pub(crate) superseded: usize,
     pub(crate) is_finished: bool,
     pub(crate) is_cleaned: bool,
 }
@@ -206,6 +208,17 @@ impl Ledger {
         })
     }
 
+    /// Returns true if the agents have deleted all outputs of a group that are obsolete at a revision.
+    pub(crate) fn is_settled(&self, group: &str, revision: Revision) -> bool {
+        let mut holders = self.agents.values().filter(|agent| agent.groups.contains_key(group));
+        holders.all(|agent| agent.compared.get(group) == Some(&revision) && agent.obsolete.is_empty())
+    }
+
+    /// The part of each group on each agent, with the group's name.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (&String, &Group)> {
+        self.agents.values().flat_map(|agent| &agent.groups)
+    }
+
     pub(crate) fn holds(&self, agent_id: &str, group: &str) -> bool {
         self.agents
             .get(agent_id)
@@ -234,8 +247,10 @@ impl Ledger {
     /// The size of each group of a role and of the roles below it.
     pub(crate) fn sizes(&self, role: &str) -> BTreeMap<&str, u64> {
         let mut sizes: BTreeMap<&str, u64> = BTreeMap::new();
-        let groups = self.agents.values().flat_map(|agent| &agent.groups);
-        for (name, group) in groups.filter(|(_, group)| is_within(&group.role, role) && group.bytes > 0) {
+        for (name, group) in self
+            .groups()
+            .filter(|(_, group)| is_within(&group.role, role) && group.bytes > 0)
+        {
             *sizes.entry(name).or_default() += group.bytes;
         }
         sizes

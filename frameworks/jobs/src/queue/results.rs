@@ -8,6 +8,7 @@ use super::{Key, Queue, RunKey};
 use crate::Millis;
 use crate::indices::chunk_of;
 use crate::outputs::ledger::{self, Expectation, Revision};
+use crate::progress::OutputLocation;
 use crate::run::Run;
 use crate::task_id::AttemptId;
 
@@ -25,6 +26,12 @@ impl Queue {
     pub(crate) fn find_group(&self, group: &str) -> Option<RunKey> {
         let (name, number, submitted_ms) = ledger::parse_group(group)?;
         self.find_submitted(name, number, submitted_ms)
+    }
+
+    /// Returns true if a restore of the masters has lost the run of a group.
+    pub(crate) fn is_lost_group(&self, group: &str) -> bool {
+        let submitted_ms = ledger::parse_group(group).map(|(.., submitted_ms)| submitted_ms);
+        submitted_ms.is_some_and(|time| self.restored.lost_period.contains(&time)) && self.find_group(group).is_none()
     }
 
     /// Gives up the results of a finished run. An agent that is down deletes them when it returns.
@@ -54,6 +61,7 @@ impl Queue {
             revision: Revision {
                 key,
                 discarded: checksum(&Vec::from_iter(run.steps.iter().map(|step| &step.discarded))),
+                superseded: run.steps.iter().map(|step| step.superseded.len()).sum(),
                 is_finished: run.is_finished(),
                 is_cleaned: run.record.is_cleaned,
             },
@@ -80,6 +88,24 @@ impl Queue {
                 continue;
             };
             let progress = &run.steps[step];
+            if let Some(kept) = progress
+                .superseded
+                .get(&id.index)
+                .filter(|kept| kept.suffix == id.suffix)
+            {
+                if is_cleaned {
+                    obsolete.push(task_id.clone());
+                } else if kept.agent_id != agent_id {
+                    let moved = OutputLocation {
+                        agent_id: agent_id.to_owned(),
+                        ..kept.clone()
+                    };
+                    self.run_mut(key).steps[step].superseded.insert(id.index, moved);
+                    self.dirty.insert(Key::Tasks(key, step, chunk_of(id.index)));
+                }
+                continue;
+            }
+
             let is_discarded = progress
                 .discarded
                 .get(&id.index)
@@ -89,7 +115,9 @@ impl Queue {
             if is_restored && !is_known {
                 continue;
             }
-            let was_discarded_earlier = progress.discarded.contains_key(&id.index) && !self.is_active(task_id);
+            let is_repeated = progress.discarded.contains_key(&id.index)
+                || place.is_none() && progress.superseded.contains_key(&id.index);
+            let was_discarded_earlier = is_repeated && !self.is_active(task_id);
             match place {
                 _ if is_cleaned || is_discarded || was_discarded_earlier => obsolete.push(task_id.clone()),
                 Some((suffix, _)) if suffix != id.suffix => obsolete.push(task_id.clone()),

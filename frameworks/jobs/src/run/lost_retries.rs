@@ -74,7 +74,7 @@ impl Run {
         retries.filter_map(move |(_, retry)| retry.tasks.get(&step))
     }
 
-    /// Records attempts that the run lacks, and discards the results that their retry has discarded.
+    /// Records attempts that the run lacks, and resets the tasks that their retry has reset.
     pub(crate) fn adopt_retry(&mut self, retry: RunKey, checksum: u32, attempts: &[LostAttempt]) {
         let spec = self.spec.clone();
         let was_cleaned = std::mem::take(&mut self.record.is_cleaned);
@@ -93,10 +93,10 @@ impl Run {
 
             let progress = &mut self.steps[step];
             if was_cleaned {
-                progress.discard(&step_spec.indices());
+                progress.discard_all(step_spec);
             }
             progress.active.retain(|index, _| !outdated.contains(*index));
-            progress.reset(&outdated);
+            progress.repeat(&outdated);
             for attempt in own() {
                 progress.activate(attempt.index, attempt.suffix.clone(), attempt.agent_id.clone());
                 progress.finish(step_spec, 0, attempt.index, attempt.outcome, false);

@@ -15,11 +15,13 @@ use tokio::task::JoinSet;
 
 use super::{Jobs, Request, now};
 use crate::cause::{Cause, StartProblem};
+use crate::indices::Indices;
 use crate::outputs::inputs::{DeliveryError, Inputs, Source};
 use crate::outputs::{KnownAgent, Sandbox, StepOutputs};
+use crate::progress::OutputLocation;
 use crate::run::Run;
 use crate::spec::{JobSpec, StepSpec};
-use crate::status::StepState;
+use crate::status::{RunState, StepState};
 use crate::task_id::AttemptId;
 use crate::uploads::Uploads;
 
@@ -197,18 +199,34 @@ impl Jobs {
         }
     }
 
-    pub(crate) fn list_outputs(&self, caller: &Caller, id: &str) -> Result<Vec<StepOutputs>, RequestError> {
+    /// Lists the tasks with outputs. `with_superseded` adds those with outputs from before a retry, which are both
+    /// `succeeded` and `incomplete`.
+    pub(crate) fn list_outputs(
+        &self,
+        caller: &Caller,
+        id: &str,
+        with_superseded: bool,
+    ) -> Result<Vec<StepOutputs>, RequestError> {
         let run = self.readable_run(caller, id)?;
         let steps = run.spec.steps.iter().zip(&run.steps).zip(run.step_states());
         let steps = steps.filter(|((spec, _), _)| !spec.outputs.is_empty());
         let outputs = steps.map(|((spec, progress), state)| {
-            let mut incomplete = spec.indices();
-            incomplete.remove(&progress.succeeded);
+            let mut succeeded = progress.succeeded.clone();
+            let mut incomplete = Indices::default();
+            if state != StepState::Skipped {
+                incomplete = spec.indices().without(&succeeded);
+            }
+            // A run that has succeeded is complete without the steps that its retry has skipped.
+            if with_superseded && run.state() != RunState::Succeeded {
+                let superseded: Indices = progress.superseded.keys().copied().collect();
+                incomplete.add(&superseded.without(&succeeded));
+                succeeded.add(&superseded);
+            }
             StepOutputs {
                 name: spec.name.clone(),
                 is_indexed: is_indexed(spec),
-                succeeded: progress.succeeded.iter().collect(),
-                incomplete: incomplete.iter().filter(|_| state != StepState::Skipped).collect(),
+                succeeded: succeeded.iter().collect(),
+                incomplete: incomplete.iter().collect(),
             }
         });
         Ok(outputs.collect())
@@ -232,21 +250,26 @@ impl Jobs {
             .iter()
             .zip(&run.steps)
             .filter(|(spec, _)| spec.name == name);
-        let found = steps.find_map(|(spec, progress)| Some((spec, progress, progress.sandboxes.get(&index)?)));
-        let (spec, progress, (suffix, agent_id)) = found.ok_or_else(|| {
+        let found = steps.find_map(|(spec, progress)| Some((spec, progress.output_location(index)?)));
+        let (spec, location) = found.ok_or_else(|| {
             RequestError::conflict(format!(
                 "the task {name}.{index} has not succeeded, or has no `outputs`"
             ))
         })?;
+        let OutputLocation {
+            suffix,
+            agent_id,
+            manifest,
+        } = location;
         let task_id = AttemptId {
             job: &run.spec.name,
             run: run.record.number,
             step: &name,
             index,
-            suffix,
+            suffix: &suffix,
         };
-        let (task_id, agent_id, outputs) = (task_id.to_string(), agent_id.clone(), spec.outputs.clone());
-        let manifest = progress.manifests.get(&index).cloned();
+        let task_id = task_id.to_string();
+        let outputs = spec.outputs.clone();
         let address = self.cluster.address(&agent_id).await;
         let unavailable = || RequestError::unavailable(format!("the task's agent {agent_id} is not connected"));
         Ok(Sandbox {

@@ -222,7 +222,16 @@ impl<'a> Round<'a> {
         let index = self
             .queue
             .start(self.now, step, suffix, placement.agent_id.value.clone());
-        let task = task::build(self.queue.run(step.key), step.step, index, gang, &self.values);
+        // Tasks without outputs run at the disk quota too, so their logs must not add to the results.
+        let keeps_results = !step.step_spec().outputs.is_empty() || !self.queue.full_roles.contains(step.spec.role());
+        let task = task::build(
+            self.queue.run(step.key),
+            step.step,
+            index,
+            gang,
+            &self.values,
+            keeps_results,
+        );
         let mut info = task.for_request(step.id()).at(placement);
         self.queue.label_launch(step.key, &mut info);
         self.task_ids.push(info.task_id.value.clone());

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use proffer_proto::internal::results::{ResultsRequest, ResultsResponse};
 use proffer_proto::results;
+use proffer_proto::roles::team;
 use proffer_proto::v1::TaskStatus;
 use proffer_proto::v1::task_status::Reason;
-use proffer_sdk::{Caller, Context, Masters};
+use proffer_sdk::{Caller, Context, Masters, Publisher};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::results_quota::RESULTS_DISK;
 use super::{Jobs, Request, now};
 use crate::cause::{self, Cause};
 use crate::outputs::ledger::{self, Ledger};
@@ -75,7 +77,7 @@ async fn round(
 
 impl Jobs {
     /// Accounts for the update of an active attempt, and adds the remedy to one that reports a lack of room.
-    pub(super) fn observe_results(&mut self, status: &mut TaskStatus) -> Option<()> {
+    pub(super) fn observe_results(&mut self, publisher: &Publisher, status: &mut TaskStatus) -> Option<()> {
         let bytes = results::bytes(status);
         let has_logs = cause::outcome(status)?.is_err_and(Cause::has_output);
         let lacks_room = status.reason() == Reason::ContainerLimitationDisk
@@ -88,6 +90,10 @@ impl Jobs {
         let run = self.queue.run(self.queue.find_attempt(&status.task_id.value)?.0);
         let role = run.spec.role();
         if lacks_room {
+            let id = self.queue.run_argument(run);
+            let text = format!("an agent has no room; `proffer job show {id}` names the runs to clean");
+            publisher.report_share(team(role), RESULTS_DISK, &text);
+
             // The readers of this run may not be allowed to list other roles.
             let remedy = self.cleaning_remedy(role, |other| other == role);
             status.message = Some(format!("{}; {remedy}", status.message()));
@@ -166,7 +172,12 @@ impl Jobs {
         let Some(agent_id) = agent_id else { return kept };
         for run in self.queue.with_results().filter(|run| caller.lists_in(run.spec.role())) {
             if run.output_holders().any(|holder| holder == agent_id) || ledger.holds(agent_id, &group_of(run)) {
-                kept.runs.push(self.queue.run_argument(run));
+                kept.runs.push(format!("{}.{}", run.spec.job_id(), run.record.number));
+            }
+        }
+        for lost in self.lost_results() {
+            if caller.lists_in(&lost.role) && ledger.holds(agent_id, &lost.group) {
+                kept.runs.push(lost.run_id);
             }
         }
         kept

@@ -7,19 +7,21 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use proffer_proto::permissions::shell_word;
 use proffer_proto::roles::{is_within, team};
 use proffer_sdk::internal::RequestError;
 use proffer_sdk::{Caller, Publisher};
 use proffer_units::format_bytes;
 use tokio::time::Instant;
 
-use super::Jobs;
+use super::results::group_of;
+use super::{Jobs, now};
 use crate::queue::RunKey;
 
 const LIMITS_TTL: Duration = Duration::from_secs(2);
 
 /// The name of this limit in `proffer status`.
-const RESULTS_DISK: &str = "the disk for results";
+pub(super) const RESULTS_DISK: &str = "the disk for results";
 
 /// The number of runs that a remedy names.
 const LARGEST_MAX: usize = 3;
@@ -45,13 +47,24 @@ impl Jobs {
         self.refresh_limits().await;
         for (limited_role, limit) in self.reached_limits(role) {
             let mut runs = self.kept_runs(limited_role);
-            runs.retain(|(key, _)| Some(*key) != replaced);
+            runs.retain(|(key, _)| Some(*key) != replaced && !self.may_count_twice(*key));
             if runs.iter().map(|(_, bytes)| bytes).sum::<u64>() >= limit {
                 let reason = self.explain_limit(caller, limited_role);
                 return Err(RequestError::conflict(format!("the job has outputs, and {reason}")));
             }
         }
         Ok(())
+    }
+
+    /// Returns true if agents may still have outputs that a retry has replaced.
+    fn may_count_twice(&self, key: RunKey) -> bool {
+        let run = self.queue.run(key);
+        if !run.is_retried {
+            return false;
+        }
+        let group = group_of(run);
+        let revision = self.queue.expectation(now(), &group).revision;
+        !self.results.ledger.is_settled(&group, revision)
     }
 
     /// Finds the roles whose steps with outputs must wait.
@@ -93,19 +106,30 @@ impl Jobs {
 
     /// Advice on making room, with the largest runs of the visible roles within `role`.
     pub(super) fn cleaning_remedy(&self, role: &str, is_visible: impl Fn(&str) -> bool) -> String {
-        let mut runs = self.kept_runs(role);
-        runs.retain(|(key, _)| is_visible(self.queue.run(*key).spec.role()));
-        runs.sort_by_key(|(_, bytes)| Reverse(*bytes));
-
-        let mut largest = Vec::new();
-        for (key, bytes) in runs.into_iter().take(LARGEST_MAX) {
+        let mut runs: Vec<(u64, String, &str)> = Vec::new();
+        for (key, bytes) in self.kept_runs(role) {
             let run = self.queue.run(key);
-            let mut text = format!("{} has {}", self.queue.run_argument(run), format_bytes(bytes));
-            if !run.is_finished() {
-                text += " and must be cancelled first";
+            if is_visible(run.spec.role()) {
+                let note = if run.is_finished() {
+                    ""
+                } else {
+                    " and must be cancelled first"
+                };
+                runs.push((bytes, self.queue.run_argument(run), note));
             }
-            largest.push(text);
         }
+        for lost in self.lost_results() {
+            if is_within(&lost.role, role) && is_visible(&lost.role) {
+                runs.push((lost.bytes, shell_word(&lost.run_id), " and was lost in a restore"));
+            }
+        }
+        runs.sort_by_key(|(bytes, ..)| Reverse(*bytes));
+        runs.truncate(LARGEST_MAX);
+
+        let largest = Vec::from_iter(
+            runs.iter()
+                .map(|(bytes, id, note)| format!("{id} has {}{note}", format_bytes(*bytes))),
+        );
         let remedy = "`proffer job clean ID` deletes the results of a finished run";
         if largest.is_empty() {
             return remedy.to_owned();

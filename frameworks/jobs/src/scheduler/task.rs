@@ -26,12 +26,22 @@ pub(super) struct Membership<'a> {
     pub(super) local_size: usize,
 }
 
-/// Builds the active attempt of a task.
-pub(super) fn build(run: &Run, step: usize, index: u32, gang: Option<&Membership<'_>>, values: &Values) -> Task {
+/// Builds the active attempt of a task. Unless it `keeps_results`, its logs get no lease.
+pub(super) fn build(
+    run: &Run,
+    step: usize,
+    index: u32,
+    gang: Option<&Membership<'_>>,
+    values: &Values,
+    keeps_results: bool,
+) -> Task {
     let (spec, task) = (&run.spec.steps[step], &run.spec.steps[step].task);
     let filled = |text: &str| fill(text, values);
     let results = Declaration::new(spec.outputs.clone(), group_of(run), LEASE);
-    let labels: Vec<_> = file_mode_labels(&task.files).chain(results.labels()).collect();
+    let mut labels: Vec<_> = file_mode_labels(&task.files).collect();
+    if keeps_results {
+        labels.extend(results.labels());
+    }
     let inputs = (!spec.inputs.is_empty()).then(|| Uri {
         value: INPUTS_URI.to_owned(),
         ..Uri::default()

@@ -26,9 +26,13 @@ impl Jobs {
         for (position, (step, step_spec)) in status.steps.iter_mut().zip(&spec.steps).enumerate() {
             if step.tasks.waiting > 0
                 && !step_spec.outputs.is_empty()
+                && run.is_none_or(|key| self.queue.run(key).adds_outputs(position))
                 && let Some(reason) = self.explain_room(caller, spec.role()).await
             {
                 step.reason = Some(reason);
+            }
+            if let Some(reason) = run.and_then(|key| self.queue.unavailable_inputs.get(&(key, position))) {
+                step.reason = Some(reason.clone());
             }
             if let (None, Some(key), StepState::Running) = (&step.reason, run, step.state) {
                 step.reason = self.launch_progress.of(self.queue.run(key), position);

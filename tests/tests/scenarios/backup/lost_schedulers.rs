@@ -530,6 +530,30 @@ async fn the_outputs_of_retries_after_the_backup_are_adopted() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run master"]
+async fn the_results_of_a_lost_run_are_named_and_can_be_cleaned() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_results", JOBS, "job ls").await?;
+    site.run("masters backup DIR/backup").await?;
+    site.run("job run --name lost --outputs o --wait=30 -- truncate -s 2M o")
+        .await?;
+    site.restore().await?;
+    site.run("quota set lab --limit=disk:1 --disk-default=none").await?;
+
+    let next = "--name next --outputs o -- touch o";
+    until("the remedy", async || {
+        Ok(site
+            .run(&format!("job plan {next}"))
+            .await?
+            .contains("lab/lost.1 has 2"))
+    })
+    .await?;
+    site.run("job clean lab/lost.1").await?;
+    site.run(&format!("job run --wait=30 {next}")).await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn schedules_repeat_no_time() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("restored_schedules", JOBS, "job ls").await?;

@@ -123,6 +123,13 @@ async fn inputs_reach_another_agent_and_lost_outputs_are_reported_and_written_ag
     teams.stop().await
 }
 
+async fn until_reported(caller: &Caller) -> anyhow::Result<()> {
+    until("the finding", async || {
+        Ok(caller.run(&["status"]).await?.stdout.contains("the disk for results"))
+    })
+    .await
+}
+
 pub(super) async fn until_shown(caller: &Caller, id: &str, expected: &str) -> anyhow::Result<String> {
     let show = async || caller.succeed(&["job", "show", id]).await;
     until(expected, async || Ok(show().await?.contains(expected))).await?;
@@ -152,6 +159,7 @@ async fn a_team_that_fills_an_agent_waits_until_it_cleans_up_and_others_run() ->
         shown.contains("`proffer job clean ID`") && shown.contains("big.1 has 12"),
         "{shown}"
     );
+    until_reported(anna).await?;
     bert.succeed(&["job", "run", &writing("other", "1M")?, "--wait"])
         .await?;
     let without_outputs = job(&teams, "plain", json!({ "command": "true" }))?;
@@ -189,10 +197,18 @@ async fn at_the_disk_quota_new_runs_are_refused_and_scheduled_ones_wait() -> any
         .b
         .succeed(&["job", "run", &small, "--name=other", "--wait"])
         .await?;
+    let noisy = job(
+        &teams,
+        "noisy",
+        json!({ "command": "yes 0123456789 | head -c 1M; false" }),
+    )?;
+    fails(anna, &["job", "run", &noisy, "--wait"], 1, "noisy.1 failed").await?;
     // One retry has no outputs, and the other makes its own room.
     for name in ["plain", "big"] {
         anna.succeed(&["job", "retry", name, "--index=0", "--wait"]).await?;
     }
+
+    fails(anna, &["job", "clean", "noisy"], 0, "deleted 0 B").await?;
 
     // Each remedy takes effect for the very next request.
     anna.succeed(&["job", "clean", "big.1"]).await?;
@@ -206,10 +222,7 @@ async fn at_the_disk_quota_new_runs_are_refused_and_scheduled_ones_wait() -> any
     let fields = json!({ "command": "echo > out", "outputs": "out", "schedule": "* * * * * *" });
     fails(anna, &["job", "run", &job(&teams, "often", fields)?], 0, REASON).await?;
     fails(anna, &["job", "start", "often"], 5, REASON).await?;
-    until("the finding", async || {
-        Ok(anna.run(&["status"]).await?.stdout.contains("the disk for results"))
-    })
-    .await?;
+    until_reported(anna).await?;
     until_shown(anna, "often.1", "(big.2 has ").await?;
     anna.succeed(&["job", "pause", "often"]).await?;
     anna.succeed(&["job", "clean", "big.2"]).await?;
@@ -245,5 +258,69 @@ async fn the_logs_of_a_run_leave_out_discarded_steps_and_name_other_runs() -> an
     .await?;
     let all = anna.succeed(&["logs", "--workload", "flow", "--since=1h"]).await?;
     assert_eq!(all.matches("alarm").count(), 2, "{all}");
+    teams.stop().await
+}
+
+#[tokio::test]
+#[ignore = "run by .ci/run jobs"]
+async fn the_outputs_from_before_a_cancelled_retry_can_be_downloaded() -> anyhow::Result<()> {
+    require_isolation!();
+    let teams = start(Cluster::builder("jobs-superseded")).await?;
+    let anna = &teams.a;
+    let fields = json!({ "command": "echo ${WORD:-old} > out", "outputs": "typo", "keep_results": 7200 });
+    let file = job(&teams, "word", fields)?;
+    fails(anna, &["job", "plan", &file], 0, "results are kept for 2 h").await?;
+    fails(anna, &["job", "run", &file, "--wait"], 1, "word.1 failed").await?;
+    anna.succeed(&["job", "retry", "word", "--outputs=out", "--wait"])
+        .await?;
+    fails(
+        anna,
+        &["job", "download", "word", "--index=9"],
+        4,
+        "main has outputs for index 0",
+    )
+    .await?;
+
+    anna.succeed(&["job", "retry", "word", "--index=0", "--cpus=512"])
+        .await?;
+    anna.succeed(&["job", "cancel", "word"]).await?;
+    let download = ["job", "download", "word", &format!("--to={}", teams.data.display())];
+    fails(anna, &download, 1, "from before a retry").await?;
+    assert_eq!(lines(&teams, "out"), ["old"]);
+
+    anna.succeed(&["job", "retry", "word", "--cpus=0.1", "--env=WORD=new", "--wait"])
+        .await?;
+    anna.succeed(&download).await?;
+    assert_eq!(lines(&teams, "out"), ["new"]);
+    teams.stop().await
+}
+
+#[tokio::test]
+#[ignore = "run by .ci/run jobs"]
+async fn a_step_waits_without_resources_while_the_agent_of_its_input_is_down() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut teams = start(Cluster::builder("jobs-input-down").agents(2).cpus(1.0)).await?;
+    let anna = teams.a.clone();
+    // The second step fits no agent until the first one's is down.
+    let steps = json!([
+        { "name": "write", "command": "echo > out", "outputs": "out" },
+        { "name": "read", "command": "cat inputs/write/out", "inputs": "write", "cpus": 512 },
+    ]);
+    anna.succeed(&["job", "run", &job(&teams, "flow", json!({ "steps": steps }))?])
+        .await?;
+    until_shown(&anna, "flow", "step write: succeeded").await?;
+    let holder = usize::from(sandboxes(&mut teams, 0, "flow.1.write.").is_empty());
+    teams.cluster.agent(holder).kill();
+    let remedy = "`proffer job cancel flow.1` and then `proffer job retry flow.1`";
+    until_shown(&anna, "flow", remedy).await?;
+
+    anna.succeed(&["job", "retry", "flow.1", "--cpus=1"]).await?;
+    let other = job(&teams, "other", json!({ "command": "true", "cpus": 1 }))?;
+    anna.succeed(&["job", "run", &other, "--wait"]).await?;
+    ensure!(sandboxes(&mut teams, 1 - holder, "flow.1.read.").is_empty());
+
+    anna.succeed(&["job", "cancel", "flow.1"]).await?;
+    fails(&anna, &["job", "retry", "flow.1", "--wait"], 0, "count as lost").await?;
+    teams.cluster.restart_agent(holder).await?;
     teams.stop().await
 }

@@ -106,10 +106,15 @@ impl Model {
         let admin = &self.teams.admin;
         let before = admin.json(&["agents"]).await?[0].clone();
         let host = before["hostname"].as_str().context("a host name")?;
-        admin
-            .succeed(&["maintenance", "schedule", host, "--in=1", "--for=5"])
-            .await?;
-        fails(admin, &["maintenance", "start", host], 0, "unexpired results of model.").await?;
+        let warning = "unexpired results of a/model.";
+        fails(
+            admin,
+            &["maintenance", "schedule", host, "--in=1", "--for=5"],
+            0,
+            warning,
+        )
+        .await?;
+        fails(admin, &["maintenance", "start", host], 0, warning).await?;
         admin.succeed(&["maintenance", "stop", host]).await?;
         until("a new agent id", async || {
             let agents = admin.json(&["agents"]).await?;

@@ -135,3 +135,28 @@ fn after_a_restore_only_known_outputs_are_deleted() {
     world.queue.release_results(1);
     assert_eq!(obsolete(&mut world.queue), ["j.1.main.0.0"]);
 }
+
+#[test]
+fn a_retry_keeps_each_output_until_its_task_has_succeeded_again() {
+    let steps = "{name: a, command: x, outputs: o}, {name: b, command: x, inputs: a, outputs: o}";
+    let mut world = World::with(&format!("name: j, steps: [{steps}]"));
+    world.succeed();
+    world.succeed();
+    let obsolete = |world: &mut World| {
+        world.fail_over_after(usize::MAX);
+        let tasks = vec!["j.1.a.0.0".to_owned(), "j.1.b.0.0".to_owned()];
+        world.queue.reconcile_outputs("a1", "j.1@0", tasks)
+    };
+
+    let first_step = json!({ "tasks": { "step": "a", "indices": "0" } });
+    world.retry_with("j", first_step, &[]).unwrap();
+    assert!(obsolete(&mut world).is_empty());
+    assert_eq!(world.round(|_| FAILED), "a.0");
+    assert!(obsolete(&mut world).is_empty());
+
+    world.retry("j").unwrap();
+    assert_eq!(world.round(|_| Ok(())), "a.0");
+    assert_eq!(obsolete(&mut world), ["j.1.a.0.0"]);
+    assert_eq!(world.round(|_| Ok(())), "b.0");
+    assert_eq!(obsolete(&mut world), ["j.1.a.0.0", "j.1.b.0.0"]);
+}

@@ -130,6 +130,7 @@ impl Model {
             if self.agents[agent].is_down {
                 continue;
             }
+            let earlier = self.promises[&self.world.queue.run(step.key).id()].tasks.clone();
             let mut indices = Vec::new();
             for _ in 0..step.count {
                 let suffix = self.random.next_u64().to_string();
@@ -144,7 +145,7 @@ impl Model {
             }
             let run = self.world.queue.run(step.key);
             if step.step_spec().gang.is_some() && !run.is_finished() {
-                self.promises.get_mut(&run.id()).unwrap().tasks.clear();
+                self.promises.get_mut(&run.id()).unwrap().tasks = earlier;
             }
         }
     }
@@ -182,9 +183,7 @@ impl Model {
             .retry_with(id, json!({ "tasks": { "indices": "0-1" } }), &[])
             .is_ok()
         {
-            let promise = self.promises.get_mut(id).unwrap();
-            promise.tasks.retain(|index, _| *index > 1);
-            promise.until = None;
+            self.promises.get_mut(id).unwrap().until = None;
         }
     }
 
@@ -246,9 +245,9 @@ impl Model {
                     .find(|agent| agent.outputs.contains_key(task))
                     .expect(context);
                 if !agent.is_down {
-                    let place = (*index, task.clone(), agent.id.as_str());
+                    let place = run.steps[0].output_location(*index).expect(context);
                     assert!(
-                        run.has_results() && run.stored_outputs(0).any(|stored| stored == place),
+                        run.has_results() && task.ends_with(&place.suffix) && place.agent_id == agent.id,
                         "{context}: {task}"
                     );
                     available.insert(task);

@@ -11,7 +11,7 @@ use super::Reply;
 use crate::outputs::{Cleaned, Removal};
 use crate::queue::ReceiptHolder;
 use crate::scheduler::{Change, Jobs, Request, now};
-use crate::status::Removed;
+use crate::status::{Accepted, Removed};
 
 impl Jobs {
     /// Removes a run or a job, and sends the location of its results to `removal`.
@@ -40,7 +40,12 @@ impl Jobs {
         caller: &Caller,
         id: &str,
     ) -> Result<Removal, RequestError> {
-        let key = self.find_to_change(caller, id)?.run_key()?;
+        let key = match self.find_to_change(caller, id) {
+            Err(error @ RequestError::NotFound { .. }) => {
+                return self.plan_lost_removal(context, caller, id).ok_or(error);
+            }
+            found => found?.run_key()?,
+        };
         self.queue.check_finished(key)?;
         tracing::info!(job = id, caller = caller.name(), "deleting the results of a run");
         self.queue.release_results(key);
@@ -55,7 +60,17 @@ impl Jobs {
         id: String,
         result: Cleaned,
     ) -> Reply<Cleaned> {
-        let target = self.find_to_change(&change.caller, &id)?;
+        let target = match self.find_to_change(&change.caller, &id) {
+            // A run that a restore has lost has no record that could hold a receipt.
+            Err(RequestError::NotFound { .. }) => {
+                return Ok(Accepted {
+                    result,
+                    change: Some(change.request.id.clone()),
+                    warnings: Vec::new(),
+                });
+            }
+            found => found?,
+        };
         let holder = ReceiptHolder::Run(target.run_key()?);
         self.accept(context, &change, holder, target.spec.role(), result).await
     }

@@ -26,7 +26,7 @@ impl Jobs {
     pub(crate) async fn retry(
         &mut self,
         context: &mut Context<Request>,
-        change: Change,
+        mut change: Change,
         retry: Retry,
     ) -> Reply<JobStatus> {
         let caller = &change.caller;
@@ -42,6 +42,12 @@ impl Jobs {
                 .await?;
         }
         self.check_retry_limits(caller, old_key, &retried).await?;
+        if !lost.is_empty() {
+            let count = lost.len();
+            change.warnings.push(format!(
+                "the outputs of {count} of its tasks count as lost: they are gone, modified, or on an agent that is down"
+            ));
+        }
 
         tracing::info!(
             job = run_id,
@@ -70,12 +76,14 @@ impl Jobs {
             .check_share(role, retried.size(), Some(old.size()), is_administrator(caller))?;
 
         // A change of a waiting run adds no work.
-        if !old.is_finished() || !retried.needs_room_for_outputs() {
+        let has_outputs = retried
+            .steps_to_start()
+            .into_iter()
+            .any(|step| !retried.spec.steps[step].outputs.is_empty());
+        if !old.is_finished() || !has_outputs {
             return Ok(());
         }
-        // Sizes are known only for whole runs, so a retry that discards outputs may free all that its run has.
-        let discards_outputs = retried.output_count() < old.output_count();
-        self.require_room(caller, role, discards_outputs.then_some(old_key))
-            .await
+        let replaced = (!retried.needs_room_for_outputs()).then_some(old_key);
+        self.require_room(caller, role, replaced).await
     }
 }
