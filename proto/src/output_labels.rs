@@ -18,7 +18,7 @@ pub fn count(status: &v1::TaskStatus, key: &str) -> Option<u64> {
 
 /// Describes a loss of output for a status message.
 pub fn describe_loss(bytes: u64) -> String {
-    format!("{bytes} bytes of output were lost: the agent's disk is full or failed")
+    format!("{bytes} bytes of output were lost: the task's or the agent's disk is full or failed")
 }
 
 /// Returns true if the task asks for output backpressure.
