@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use crate::host::{Host, sh, wait_until};
 
 /// Where `fetch-packages` unpacks them.
-const UNPACKED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/packages");
+const UNPACKED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/debian-packages");
 
 /// Gives the host its own `/etc`, `/usr`, `/run` and `/var/log`.
 pub(crate) fn isolate_files(host: &Host) {

@@ -11,7 +11,7 @@ use super::dns::{RESOLVER, ZONE_SERVER, name_resolver};
 use super::{TwoHosts, on_hosts};
 
 const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/resolvers");
-const MUSL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/packages/usr");
+const MUSL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian-packages/usr");
 const NAME: &str = "feed.a.proffer";
 
 /// Answers NXDOMAIN at once, so that it wins a race with the agent's forwarder.
