@@ -114,6 +114,10 @@ def test_workers_start_and_end(start_cluster):
     assert sorted(output.splitlines()) == [f"{number} is done" for number in range(1, 6)]
     assert example.read_text().partition("\n\n")[2] in (ROOT / "docs/reference/frameworks/pool.md").read_text()
 
+    program = (ROOT / "README.md").read_text().partition("```python")[2].partition("```")[0]
+    output = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True, timeout=TIMEOUT)
+    assert output.count("reason='finished'") == 3, output
+
 
 @pytest.mark.short
 def test_invalid_requests_are_rejected(start_cluster):
