@@ -76,7 +76,7 @@ pub enum Input {
     Frozen(BTreeSet<String>),
     /// A task of a frozen service runs in place of the recorded one, or has another version than recorded.
     Found(Launch),
-    /// The instances whose data may be elsewhere than recorded.
+    /// The instances whose data may be elsewhere than recorded, or is on an agent that is not lost.
     Disputed(BTreeSet<InstanceId>),
     /// An agent is being drained.
     Drain(String),

@@ -38,7 +38,8 @@ const OBSOLETE_RETENTION: Millis = 30 * 24 * 3_600_000;
 /// The default timeout after which a pinned instance without volumes gives up on its agent.
 ///
 /// If other instances or services delayed the launch of any pinned instance, its timeout starts after that delay and
-/// is at least this long.
+/// is at least this long. So is every timeout that destroys data, because a new scheduler must first find out whether
+/// the agent is lost.
 const AGENT_TIMEOUT: Millis = 30_000;
 
 /// The precision of the masters' resource amounts. A smaller increase of a volume's size is ignored.
@@ -209,7 +210,8 @@ pub struct VolumeSets {
     /// The instances without a task whose agent timeout was suspended, because they waited for other members or
     /// services. The value is the end of that wait, or `None` while it lasts.
     holds: BTreeMap<InstanceId, Option<Millis>>,
-    /// The instances whose data may be elsewhere than recorded. Their agent timeout is suspended too.
+    /// The instances whose data may be elsewhere than recorded, or is on an agent that is not lost. Their agent timeout
+    /// is suspended too.
     pub(crate) disputed: BTreeSet<InstanceId>,
     /// The instances that need offers to grow their volumes, or to create the target of a move.
     changing: BTreeSet<InstanceId>,
@@ -530,7 +532,8 @@ impl VolumeSets {
         };
         Some(match self.holds.get(&volume_set.instance) {
             Some(until) => due.max((*until)?).saturating_add(timeout.max(AGENT_TIMEOUT)),
-            None => due.saturating_add(timeout),
+            None if volume_set.volumes.is_empty() => due.saturating_add(timeout),
+            None => due.saturating_add(timeout.max(AGENT_TIMEOUT)),
         })
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proffer_sdk::Context;
 
 use super::{Message, Services};
-use crate::inventory::{Inventory, Location};
+use crate::inventory::{AgentState, Inventory, Location};
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{Input, InstanceId, Service};
 use crate::spec::ServiceSpec;
@@ -35,7 +35,7 @@ impl Services {
             }
             self.step(context, Input::Adopted(Box::new(volume_set)));
         }
-        self.update_disputes(context);
+        self.update_disputes(context, &inventory);
         if has_changed {
             if self.missing().any(|(service, _)| service.spec.is_stateful()) {
                 self.request_offers(context);
@@ -44,19 +44,23 @@ impl Services {
         }
     }
 
-    /// Suspends `replace_after_seconds` for the instances of whose volumes another agent has a copy.
-    fn update_disputes(&mut self, context: &mut Context<Message>) {
+    /// Suspends `replace_after_seconds` for the instances whose data is not known to be lost.
+    fn update_disputes(&mut self, context: &mut Context<Message>, inventory: &Inventory) {
         let is_disputed = |instance: &&InstanceId| {
             let service = self.plan.services().get(&instance.service);
             let location = service.and_then(|service| self.locate(service, instance.index));
-            matches!(
-                location,
-                Some(Location::Found(_) | Location::Ambiguous(_) | Location::Clone(_))
-            )
+            match location {
+                Some(Location::Found(_) | Location::Ambiguous(_) | Location::Clone(_)) => true,
+                Some(Location::AsRecorded) => {
+                    let record = self.plan.volume_sets().of(instance);
+                    record.is_some_and(|record| may_reach_data(inventory, record))
+                }
+                Some(Location::Lost) | None => false,
+            }
         };
         let instances = self.plan.volume_sets().all().map(|record| &record.instance);
         let mut disputed = BTreeSet::from_iter(instances.filter(is_disputed).cloned());
-        if !self.inventory.as_ref().is_some_and(|inventory| inventory.is_complete()) {
+        if !inventory.is_complete() {
             disputed.extend(self.plan.volume_sets().disputed.iter().cloned());
         }
         if disputed != self.plan.volume_sets().disputed {
@@ -131,5 +135,53 @@ impl Services {
             }
         }
         adopted
+    }
+}
+
+/// Returns true if the record has volumes, and their agent is not known to be disconnected or removed.
+fn may_reach_data(inventory: &Inventory, record: &VolumeSet) -> bool {
+    let agent_id = &record.agent.agent_id;
+    let is_lost = inventory.lacks(agent_id) || inventory.state(agent_id) == Some(AgentState::Disconnected);
+    !record.volumes.is_empty() && !is_lost
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::v1::AgentInfo;
+    use proffer_proto::v1::master::response::{GetAgents, get_agents::Agent};
+
+    use super::*;
+    use crate::agent_metadata::AgentMetadata;
+    use crate::plan::volume_sets::PersistentVolume;
+
+    #[test]
+    fn only_a_disconnected_or_removed_agent_is_lost() {
+        let agent = |id: &str| Agent {
+            agent_info: AgentInfo {
+                id: Some(id.into()),
+                ..AgentInfo::default()
+            },
+            active: id == "active",
+            deactivated: Some(id == "drained"),
+            ..Agent::default()
+        };
+        let response = GetAgents {
+            agents: vec![agent("active"), agent("drained"), agent("disconnected")],
+            ..GetAgents::default()
+        };
+        let inventory = Inventory::new(&response, &BTreeSet::new());
+        for (id, expected) in [
+            ("active", true),
+            ("drained", true),
+            ("disconnected", false),
+            ("removed", false),
+        ] {
+            let metadata = AgentMetadata::from_agent_info(&agent(id).agent_info);
+            let mut record = VolumeSet::new("set", InstanceId::new("db", 0), metadata);
+            assert!(!may_reach_data(&inventory, &record), "it has no data");
+            record.volumes.push(PersistentVolume::new("v".to_owned(), "data", 1.0));
+            assert_eq!(may_reach_data(&inventory, &record), expected, "{id}");
+            assert!(may_reach_data(&Inventory::default(), &record), "the query failed");
+        }
     }
 }

@@ -269,3 +269,12 @@ fn an_instance_may_move_before_its_volumes_exist() {
         (Some("h2"), vec![("h1", false, true)])
     );
 }
+
+#[test]
+fn a_restart_keeps_volumes_with_a_timeout_of_zero() {
+    let mut bench = Bench::new(1, policy(ScaleDown::Keep, Some(0.0)));
+    bench.run(1, 0, "t1", "a1", Some("h1"));
+    bench.tell(60_000, 0, "t1", ObservedState::Ended);
+    bench.step(70_000, Input::Tick);
+    assert_eq!(bench.volume_set(0), Some("h1"));
+}

@@ -84,12 +84,12 @@ fn the_second_of_two_lost_members_is_replaced_when_the_first_has_joined() {
 fn a_timeout_replaces_only_a_minority_and_an_open_port_proves_no_join() {
     let mut bench = Bench::replicated(
         3,
-        "members: {}, ports: [{name: p}], persistence: {replace_after_seconds: 5}",
+        "members: {}, ports: [{name: p}], persistence: {replace_after_seconds: 30}",
     );
     bench.spec.readiness.as_mut().unwrap().probe = crate::spec::Probe::Tcp { port: "p".to_owned() };
     bench.put();
     (1..3).for_each(|index| bench.lose(index));
-    bench.wait(5_000);
+    bench.wait(30_000);
     assert!(bench.volume_set(1).is_none() && bench.is_held(2));
     bench.start(1, true);
     bench.wait(10 * JOIN);
