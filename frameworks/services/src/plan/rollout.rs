@@ -28,6 +28,9 @@ use super::Millis;
 use super::min_ready::MinReady;
 use super::suspect_agent::SuspectAgent;
 
+/// How long the old instances have to notice a problem that has cost a canary its readiness.
+const COMPARISON_DELAY: Millis = 15_000;
+
 /// An automatic return to the last stable specification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollback {
@@ -49,6 +52,8 @@ pub struct Rollout {
     /// The reason why the version failed its observation or its gate. [`Rollout::evaluate`] takes it and fails the update.
     pub(super) failure: Option<String>,
     suspect: SuspectAgent,
+    /// The canary does not fail before this time.
+    compares_at: Option<Millis>,
     /// True if the canary replaces old instances, because it has found no room beside them.
     pub(super) is_canary_in_place: bool,
 }
@@ -186,6 +191,7 @@ impl Rollout {
             min_ready: None,
             failure: None,
             suspect: SuspectAgent::None,
+            compares_at: None,
             is_canary_in_place: false,
         }
     }
@@ -199,10 +205,13 @@ impl Rollout {
     pub fn deadline(&self, now: Millis) -> Option<Millis> {
         let observed = self.min_ready.as_ref().and_then(MinReady::until);
         let times = match self.state {
-            RolloutState::Rolling { deadline, .. } => {
-                [Some(deadline), self.canary.as_ref().and_then(Canary::until), observed]
-            }
-            RolloutState::Failed { .. } => [None, None, observed],
+            RolloutState::Rolling { deadline, .. } => [
+                Some(deadline),
+                self.canary.as_ref().and_then(Canary::until),
+                self.compares_at,
+                observed,
+            ],
+            RolloutState::Failed { .. } => [None, None, None, observed],
             RolloutState::Done => return None,
         };
         times.into_iter().flatten().filter(|time| *time > now).min()
@@ -263,11 +272,20 @@ impl Rollout {
         self.canary.as_ref().filter(|canary| !canary.passed)
     }
 
-    /// Records a readiness loss of a new instance.
+    /// Counts a failure against the canary.
     pub fn record_failure(&mut self) {
         if let Some(canary) = &mut self.canary {
             canary.failures = canary.failures.saturating_add(1);
         }
+    }
+
+    /// Records a readiness loss of a new instance, and gives the old instances time to notice the same problem. An exit
+    /// gets no such delay, because old instances that exit meanwhile would restart with the new version.
+    pub(super) fn record_readiness_loss(&mut self, now: Millis) {
+        if self.pending_canary().is_some_and(|canary| !canary.has_failed()) {
+            self.compares_at = Some(now.saturating_add(COMPARISON_DELAY));
+        }
+        self.record_failure();
     }
 
     /// Records an exit or readiness loss of an old instance.
@@ -288,6 +306,9 @@ impl Rollout {
     fn evaluate_canary(&mut self, now: Millis, progress_timeout: Millis, count: InstanceCounts) -> Option<String> {
         let canary = self.canary.as_mut().filter(|canary| !canary.passed)?;
         if canary.has_failed() {
+            if self.compares_at.is_some_and(|time| now < time) {
+                return None;
+            }
             return Some(format!(
                 "the canary failed: new instances exited or lost readiness {} times, with {} allowed for {} \
                  canary instances; the {} old instances did so {} times",

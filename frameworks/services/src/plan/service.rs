@@ -483,7 +483,7 @@ impl Service {
                     self.rollout
                         .record_crash(index, suspect.as_deref(), was_ready, is_looping);
                 }
-                true => self.rollout.record_failure(),
+                true => self.rollout.record_readiness_loss(now),
                 false => self.rollout.record_old_failure(),
             }
             self.update_counters(index);

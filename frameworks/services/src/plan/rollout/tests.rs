@@ -554,6 +554,24 @@ fn a_canary_may_fail_as_often_as_the_old_version() {
 }
 
 #[test]
+fn a_canary_may_notice_a_shared_outage_first() {
+    for is_shared in [true, false] {
+        let mut world = World::new(spec(4, canary(1, 30.0, 0)));
+        world.go_on();
+        let old: Vec<String> = world.tasks.keys().cloned().collect();
+        world.apply(&Event::Change(Kind::Good));
+        world.go_on();
+        let new = world.tasks.keys().find(|id| !old.contains(id)).unwrap().clone();
+        world.tell(&new, ObservedState::Running, Some(false));
+        for task_id in old.iter().filter(|_| is_shared) {
+            world.tell(task_id, ObservedState::Running, Some(false));
+        }
+        world.apply(&Event::Time(COMPARISON_DELAY));
+        assert_eq!(world.rollback_reason.is_none(), is_shared);
+    }
+}
+
+#[test]
 fn instances_on_a_draining_agent_are_replaced_first() {
     for update in [policy(None, None), canary(1, 1_000.0, 0), blue_green(None)] {
         let mut world = World::new(spec(3, update));
