@@ -147,12 +147,12 @@ impl Services {
             decisions.add(placements.len(), self.build_instances(service, placements));
         }
         for (service, mut indices) in others {
+            // The plan does not have the launches on the preferred agents yet.
+            let mut earlier: Vec<&Launch> = Vec::new();
             if last_resort {
-                let placed = decisions.placed.iter().map(|placed| &placed.launch.instance);
-                let placed: HashSet<u32> = placed
-                    .filter(|instance| instance.service == service.spec.id)
-                    .map(|instance| instance.index)
-                    .collect();
+                let launches = decisions.placed.iter().map(|placed| &placed.launch);
+                earlier.extend(launches.filter(|launch| launch.instance.service == service.spec.id));
+                let placed: HashSet<u32> = earlier.iter().map(|launch| launch.instance.index).collect();
                 indices.retain(|index| !placed.contains(index));
                 let live_count = service.alive() as usize + placed.len();
                 indices.truncate((service.desired() as usize).saturating_sub(live_count));
@@ -163,7 +163,7 @@ impl Services {
                 &service.spec,
                 &shape,
                 &indices,
-                instance_agents(service),
+                instance_agents(service).chain(earlier.into_iter().map(|launch| &launch.agent)),
                 self.has_instance_on(role),
                 |agent| self.plan.avoids(now, &service.spec.id, &agent.agent_id),
             );

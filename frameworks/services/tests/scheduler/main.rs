@@ -616,6 +616,28 @@ async fn an_agent_with_later_maintenance_is_still_used() {
 }
 
 #[tokio::test]
+async fn a_constraint_spans_preferred_and_last_resort_agents() {
+    let mut bench = Bench::start().await;
+    let mut spec = web(2);
+    spec.constraints = vec![Constraint::new("hostname", Operator::Unique)];
+    bench.put(spec).await;
+    let preferred = big("o1", "a1");
+    let last_resort = Offer {
+        hostname: preferred.hostname.clone(),
+        unavailability: Some(Unavailability {
+            start: TimeInfo { nanoseconds: 1 },
+            duration: None,
+        }),
+        ..big("o2", "a2")
+    };
+    let task = bench.launch_on(vec![preferred, last_resort]).await.remove(0);
+    bench.says(&task, TaskState::TaskRunning);
+    let catalogue = bench.await_catalogue(|all| all.services["web"].running == 1).await;
+    let instances = catalogue.services["web"].instances.iter();
+    assert_eq!(instances.filter(|instance| instance.task_id.is_some()).count(), 1);
+}
+
+#[tokio::test]
 async fn surplus_and_unknown_tasks_are_killed() {
     let mut bench = Bench::start().await;
     bench.put(web(2)).await;
