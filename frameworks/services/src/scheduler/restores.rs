@@ -252,8 +252,17 @@ impl Services {
         {
             return Some(Difference::Updated);
         }
+
+        let has_live_task = tasks.iter().any(|task| task.record.is_live());
+        let was_stopped = |task: &Reported| {
+            task.record.task.state() == TaskState::TaskKilled
+                && task.record.ended_before(restore.time())
+                && task.record.status().is_none_or(|status| status.healthy != Some(false))
+                && !is_running(service, task.instance.index)
+                && !is_routine_stop(&service.spec, task.instance.index, has_live_task)
+        };
         if service.spec.per_agent {
-            return None;
+            return tasks.iter().any(was_stopped).then_some(Difference::Stopped);
         }
 
         let is_wanted = |task: &Reported| service.is_wanted(task.instance.index);
@@ -264,13 +273,10 @@ impl Services {
         {
             return Some(Difference::Scaled);
         }
-        let was_stopped = |task: &Reported| {
-            task.record.task.state() == TaskState::TaskKilled
-                && task.record.ended_before(restore.time())
-                && task.record.status().is_none_or(|status| status.healthy != Some(false))
-                && !is_running(service, task.instance.index)
-        };
-        (is_fixed && tasks.iter().any(|task| is_wanted(task) && was_stopped(task))).then_some(Difference::Stopped)
+        tasks
+            .iter()
+            .any(|task| is_wanted(task) && was_stopped(task))
+            .then_some(Difference::Stopped)
     }
 
     /// Returns true if an instance without a task would get new volumes without a user's command.
@@ -373,6 +379,14 @@ fn newest(tasks: &[Reported]) -> Option<&Reported> {
     })
 }
 
+/// Returns true if the autoscaler or a change of the agents explains why an instance was stopped.
+fn is_routine_stop(spec: &ServiceSpec, index: u32, has_live_task: bool) -> bool {
+    match &spec.autoscale {
+        Some(autoscale) => Service::ordinal(index) >= autoscale.min,
+        None => spec.per_agent && has_live_task,
+    }
+}
+
 /// Returns true if an instance has a task that the masters have confirmed.
 fn is_running(service: &Service, index: u32) -> bool {
     let slot = service.slots.get(&index);
@@ -429,6 +443,16 @@ fn launch_to_adopt(service: &Service, checksum: u32, task: &Reported) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_removal_is_no_routine_stop() {
+        let spec = |fields: &str| ServiceSpec::from_yaml(&format!("{{id: a, command: x, {fields}}}")).unwrap();
+        let per_agent = spec("instances: per-agent");
+        assert!(is_routine_stop(&per_agent, 0, true) && !is_routine_stop(&per_agent, 0, false));
+        let autoscaled = spec("autoscale: {min: 1, max: 3, cpu: 0.5}");
+        assert!(is_routine_stop(&autoscaled, 1, true) && !is_routine_stop(&autoscaled, 0, false));
+        assert!(!is_routine_stop(&spec("instances: 2"), 1, true));
+    }
 
     #[test]
     fn a_recorded_label_opens_whole() {
