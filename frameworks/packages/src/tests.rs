@@ -74,6 +74,47 @@ fn example(option: &str) -> &'static str {
     }
 }
 
+fn built_in_service(name: &str, pairs: &[(&str, &str)]) -> serde_json::Value {
+    let package = Package::built_in(name).unwrap().unwrap();
+    let values = package.values(&overrides(pairs)).unwrap();
+    json!(package.render(name, &values, None).unwrap().specs[0])
+}
+
+#[test]
+fn the_grace_period_of_the_ingress_covers_its_drain() {
+    for (drain, grace) in [("5", 35.0), ("400", 505.0)] {
+        let options = [
+            ("masters", "n1:5050"),
+            ("credential", "web/token"),
+            ("drain_seconds", drain),
+        ];
+        assert_eq!(
+            built_in_service("ingress", &options)["kill_grace_seconds"],
+            json!(grace)
+        );
+    }
+}
+
+#[test]
+fn a_failed_hand_over_holds_the_replacement_of_a_server_with_a_standby() {
+    let sandbox = tempfile::tempdir().unwrap();
+    std::fs::write(sandbox.path().join("postgres.sh"), "hand_over() { false; }; hand_over").unwrap();
+    for (standby, cause, passes) in [
+        ("true", "replace", false),
+        ("true", "move", true),
+        ("false", "replace", true),
+        ("false", "drain", false),
+    ] {
+        let service = built_in_service("postgres", &[("standby", standby)]);
+        let status = std::process::Command::new("sh")
+            .args(["-c", service["members"]["gate"].as_str().unwrap()])
+            .env("MESOS_SANDBOX", sandbox.path())
+            .env("STOP_CAUSE", cause)
+            .status();
+        assert_eq!(status.unwrap().success(), passes, "{standby} {cause}");
+    }
+}
+
 #[test]
 fn built_in_packages_render_with_their_defaults_and_with_home() {
     for name in Package::built_in_names() {

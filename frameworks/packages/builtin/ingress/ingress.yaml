@@ -94,4 +94,5 @@ readiness:
 before_stop: bash "$MESOS_SANDBOX/ingress.sh" drain ${{ drain_seconds }}
 # HAProxy then closes its listeners and finishes the open requests.
 stop_signal: USR1
-kill_grace_seconds: ${{ drain_seconds + 30 }}
+# `before_stop` gets only four fifths of this time.
+kill_grace_seconds: ${{ [drain_seconds + 30, drain_seconds * 5 // 4 + 5] | max }}
