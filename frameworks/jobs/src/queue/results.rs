@@ -41,6 +41,16 @@ impl Queue {
         self.has_released_results = true;
     }
 
+    /// Returns true for the latest finished run of a schedule, which stays in the history at any age.
+    fn is_latest_of_schedule(&self, key: RunKey) -> bool {
+        let job = self.run(key).spec.job_id();
+        self.schedules.contains_key(&job)
+            && self
+                .by_job
+                .get(&job)
+                .is_some_and(|runs| runs.values().rfind(|other| self.run(**other).is_finished()) == Some(&key))
+    }
+
     /// The state in which agents should keep a group.
     pub(crate) fn expectation(&self, now: Millis, group: &str) -> Expectation {
         let Some(key) = self.find_group(group) else {
@@ -53,7 +63,8 @@ impl Queue {
             };
         };
         let run = self.run(key);
-        let lease = ledger::lease(now, run.record.finished.map(|(_, time)| time));
+        let finished = run.record.finished.filter(|_| !self.is_latest_of_schedule(key));
+        let lease = ledger::lease(now, finished.map(|(_, time)| time));
         Expectation {
             lease: if run.record.is_cleaned { Duration::ZERO } else { lease },
             is_minimum: self.is_held(run),

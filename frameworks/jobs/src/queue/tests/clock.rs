@@ -1,6 +1,7 @@
 //! Schedules under manual control, and stored times under a wrong clock.
 
 use super::*;
+use crate::outputs::ledger;
 
 const DAY: Millis = 1440 * MINUTE;
 
@@ -26,6 +27,10 @@ fn the_latest_run_of_a_schedule_outlasts_the_history() {
     assert_eq!(world.run_at(MINUTE), [1]);
     world.pass(8 * 24 * 60);
     assert_eq!(world.summary("a.1"), "succeeded: 1 succeeded");
+
+    let run = world.queue.runs.values().next().unwrap();
+    let group = ledger::group(&run.id(), run.record.submitted_ms);
+    assert_eq!(world.queue.expectation(world.now, &group).lease, ledger::LEASE);
 }
 
 #[test]
