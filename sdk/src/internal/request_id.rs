@@ -31,7 +31,7 @@ impl RequestId {
         }
     }
 
-    /// Adds the request's body to the checksum, which already covers its method and path.
+    /// Adds the request's body to the checksum, which already covers its method, path and query parameters.
     #[must_use]
     pub fn with_body(mut self, body: &[u8]) -> Self {
         let mut checksum = Crc::new();
@@ -73,7 +73,14 @@ impl<S: Sync> FromRequestParts<S> for RequestId {
         if id.is_empty() || id.len() > LENGTH_MAX || !id.chars().all(is_plain) {
             return Err(invalid().into());
         }
-        let target = format!("{} {}", parts.method, parts.uri.path());
+
+        // The author, `by`, does not change what a request does.
+        let query = parts.uri.query().unwrap_or_default();
+        let mut parameters: Vec<&str> = query.split('&').collect();
+        parameters.retain(|parameter| !matches!(parameter.split('=').next(), Some("" | "request_id" | "by")));
+        parameters.sort_unstable();
+        parameters.insert(0, parts.uri.path());
+        let target = format!("{} {}", parts.method, parameters.join(" "));
         Ok(Self { id, checksum: 0 }.with_body(target.as_bytes()))
     }
 }

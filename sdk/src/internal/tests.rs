@@ -75,7 +75,15 @@ async fn an_id_belongs_to_one_path_and_body() {
     };
     let first = parse("/a?request_id=1", "x").await.unwrap();
     assert_eq!(parse("/a?by=anna&request_id=1", "x").await.unwrap(), first);
-    for (uri, body) in [("/b?request_id=1", "x"), ("/a?request_id=1", "y")] {
+    assert_eq!(
+        parse("/a?b=1&c=2&request_id=1", "x").await.unwrap(),
+        parse("/a?request_id=1&c=2&b=1", "x").await.unwrap()
+    );
+    for (uri, body) in [
+        ("/b?request_id=1", "x"),
+        ("/a?request_id=1", "y"),
+        ("/a?request_id=1&destroy_volumes=true", "x"),
+    ] {
         let refusal = parse(uri, body).await.unwrap().check_repeats(first.checksum);
         assert_eq!(refusal.unwrap_err().into_response().status(), 409);
     }
