@@ -140,7 +140,7 @@ pub(crate) fn to_wire(allocation: &Allocation, number: OfferNumber, offer: &Offe
         domain: agent.info.domain.clone(),
         deadline: offer.deadline.map(Timestamp::to_wire),
         patient_until: offer.rescindable_after.map(Timestamp::to_wire),
-        shared: (dedication.is_none() && optimistic::is_shared(allocation, offer.framework_role)).then_some(true),
+        shared: optimistic::may_copy(allocation, offer).then_some(true),
         lent_until: offer
             .backfill
             .map(|backfill| backfill.until)

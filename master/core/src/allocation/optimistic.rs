@@ -167,6 +167,12 @@ pub(crate) fn is_shared(allocation: &Allocation, framework_role: FrameworkRoleSl
     allocation.optimistic.framework_roles.contains(&framework_role)
 }
 
+/// Returns true if other frameworks may get copies of an offer. Dedicated and backfill offers are exclusive, because a
+/// copy would give away resources that are meant for particular work.
+pub(super) fn may_copy(allocation: &Allocation, offer: &Offer) -> bool {
+    offer.dedication.is_none() && offer.backfill.is_none() && is_shared(allocation, offer.framework_role)
+}
+
 /// Returns true if the framework role has a copy on the agent.
 pub(crate) fn has_copy(allocation: &Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) -> bool {
     let copies = allocation.optimistic.copies.values();
@@ -267,7 +273,7 @@ pub(crate) fn update_copies(
         let shared = allocation
             .offers
             .iter()
-            .filter(|(_, offer)| is_shared(allocation, offer.framework_role));
+            .filter(|(_, offer)| may_copy(allocation, offer));
         let shared: Vec<OfferNumber> = shared.map(|(number, _)| *number).collect();
         let framework_roles: Vec<FrameworkRoleSlot> = allocation.optimistic.framework_roles.iter().copied().collect();
         if shared.len() * framework_roles.len() <= CHECKS_MAX || step.now >= allocation.optimistic.next_scan {

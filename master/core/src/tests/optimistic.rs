@@ -68,6 +68,27 @@ fn what_is_not_accepted_goes_on_to_the_others() {
 }
 
 #[test]
+fn a_backfill_offer_is_not_copied() {
+    check(
+        "> given 0ms f1 subscribes
+         > given 0ms a1 registers cpus:4;mem:1024
+           f1 <- offers o1 a1 cpus:4;mem:1024
+         > 1ms f1 gangs g1 t1:cpus,4;mem,32 t2:cpus,4;mem,32 wait=60000 offers=o1 refuse=100
+           answer accepted
+         > 2ms f2 subscribes can=BACKFILL,OPTIMISTIC_OFFERS
+           propose put f2
+           answer accepted
+           f2 <- subscribed as m1-F0002
+           f2 <- offers o2 a1 cpus:4;mem:32 lent until 55001ms, o3 a1 mem:992
+         > 3ms f3 subscribes can=OPTIMISTIC_OFFERS
+           propose put f3
+           answer accepted
+           f3 <- subscribed as m1-F0003
+           f3 <- offers o4 a1 mem:992",
+    );
+}
+
+#[test]
 fn nobody_commits_more_than_its_limit() {
     check(
         "> 0ms level 3
