@@ -352,7 +352,7 @@ fn a_member_that_is_killed_is_not_launched() {
            f1 <- update t1 UNKNOWN (reconciliation): the task is not known
          > 4ms f1 kills t2
            answer accepted
-           f1 <- update t2 DROPPED (gang_cancelled): task t2 was killed, which leaves gang \"g1\" below its minimum size
+           f1 <- update t2 KILLED (gang_cancelled): the task was killed while its gang was waiting
            f1 <- update t3 DROPPED (gang_cancelled): task t2 was killed, which leaves gang \"g1\" below its minimum size",
     );
 }

@@ -78,14 +78,12 @@ pub(crate) fn kill_member(
     let Some(gang) = allocation.waiting.gangs.waiting.get_mut(&number) else {
         return false;
     };
-    if gang.members().count() == gang.minimum {
-        let message = format!(
+    let cancellation = (gang.members().count() == gang.minimum).then(|| {
+        format!(
             "task {task} was killed, which leaves gang {:?} below its minimum size",
             gang.id
-        );
-        cancel_gang(allocation, step, number, Reason::GangCancelled, &message);
-        return true;
-    }
+        )
+    });
     for (_, members) in &mut gang.classes {
         members.retain(|info| info.task_id != *task);
     }
@@ -98,5 +96,8 @@ pub(crate) fn kill_member(
     );
     let status = scheduler_events::master_status(step.now, task, TaskState::TaskKilled, reason, message);
     send::event(allocation, step, framework, scheduler_events::update(status));
+    if let Some(message) = cancellation {
+        cancel_gang(allocation, step, number, Reason::GangCancelled, &message);
+    }
     true
 }
