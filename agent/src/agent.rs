@@ -591,21 +591,30 @@ async fn recover(
     Ok((core, effects))
 }
 
-/// Turns signals into stop requests. A second signal during a shutdown leaves the remaining tasks running.
+/// Turns signals into stop requests. A second TERM or INT leaves the remaining tasks running. The first does not
+/// interrupt a shutdown that USR1 began, because systemd sends it to stop the unit.
 fn handle_signals(stop_tasks: bool) -> io::Result<mpsc::Receiver<Stop>> {
     let (stop, stops) = mpsc::channel(4);
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut leave = signal(SignalKind::user_defined1())?;
     tokio::spawn(async move {
-        let mut is_stopping = false;
+        let mut is_leaving = false;
+        let mut terminations = 0_u32;
         loop {
-            let stop_mode = tokio::select! {
-                _ = terminate.recv() => if stop_tasks && !is_stopping { Stop::KillTasks } else { Stop::KeepTasks },
-                _ = interrupt.recv() => if stop_tasks && !is_stopping { Stop::KillTasks } else { Stop::KeepTasks },
-                _ = leave.recv() => Stop::KillTasks,
+            let is_termination = tokio::select! {
+                biased;
+                _ = leave.recv() => false,
+                _ = terminate.recv() => true,
+                _ = interrupt.recv() => true,
             };
-            is_stopping = true;
+            terminations += u32::from(is_termination);
+            let stop_mode = match (is_termination, terminations) {
+                (true, 1) if is_leaving => continue,
+                (true, count) if count > 1 || !stop_tasks => Stop::KeepTasks,
+                _ => Stop::KillTasks,
+            };
+            is_leaving = stop_mode == Stop::KillTasks;
             let tasks = match stop_mode {
                 Stop::KillTasks => "end",
                 Stop::KeepTasks => "run on",

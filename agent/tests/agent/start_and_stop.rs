@@ -63,6 +63,32 @@ async fn a_second_signal_leaves_the_tasks_that_have_not_ended() -> anyhow::Resul
 }
 
 #[tokio::test]
+async fn term_after_usr1_still_kills_the_tasks() -> anyhow::Result<()> {
+    if !can_contain()? {
+        return Ok(());
+    }
+    let master = FakeMaster::start().await?;
+    let mut agent = AgentProcess::start_as(&master.address, &[])?;
+    master.registered(1).await?;
+    let script = "trap 'echo asked' TERM; echo ready; for i in $(seq 2000); do sleep 0.05; done";
+    let mut task = shell("slow", script);
+    task.kill_policy = Some(v1::KillPolicy {
+        grace_period: Some(v1::DurationInfo {
+            nanoseconds: 1_000_000_000,
+        }),
+    });
+    master.launch(task).await?;
+    master.update("slow", TaskRunning).await?;
+    agent.printed("slow", "ready").await?;
+    agent.signal(Signal::USR1)?;
+    agent.printed("slow", "asked").await?;
+    agent.signal(Signal::TERM)?;
+    ensure!(agent.ended().await?.success());
+    ensure!(agent.cgroups_left().is_empty(), "{:?}", agent.cgroups_left());
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_directory_that_tasks_cannot_enter_is_named() -> anyhow::Result<()> {
     if !can_contain()? {
         return Ok(());
