@@ -278,6 +278,17 @@ impl ImageCache {
         Some((image, version))
     }
 
+    /// Returns the image with this digest, if a name in the same repository has resolved to it.
+    pub(crate) fn lookup_digest(&self, name: &str, digest: Checksum) -> Option<(Arc<Image>, String)> {
+        let state = self.state.lock();
+        let mut names = state.names.iter();
+        names.find(|(other, name_entry)| name_entry.image == digest && repository(other) == repository(name))?;
+        let image = Arc::clone(state.images.get(&digest)?);
+        drop(state);
+        image.touch();
+        Some((image, digest.to_string()))
+    }
+
     pub(crate) fn image(&self, digest: &Checksum) -> Option<Arc<Image>> {
         self.state.lock().images.get(digest).cloned()
     }
@@ -328,11 +339,10 @@ impl ImageCache {
             version: version.to_owned(),
         };
         if state.names.get(name) != Some(&name_entry) {
-            if let Some(old) = state.names.insert(name.to_owned(), name_entry)
-                && old.version.parse::<Checksum>().is_ok()
-            {
+            if let Some(old) = state.names.insert(name.to_owned(), name_entry) {
                 // Services still request the old image by its digest, even while the registry is down.
-                state.names.insert(format!("{name}@{}", old.version), old);
+                let old_digest = old.version.parse::<Checksum>().unwrap_or(old.image);
+                state.names.insert(format!("{name}@{old_digest}"), old);
             }
             self.write_names(&state)?;
         }

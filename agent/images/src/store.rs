@@ -204,6 +204,14 @@ impl Store {
         }
         let name = cache_name(spec, self.login(spec).ok()?.as_ref());
         let cache = Arc::clone(self.caches.lock().get(&name)?);
+        // The file may have been replaced since a service recorded its digest.
+        if local.is_some()
+            && let Source::Docker(reference) = &spec.source
+            && let Some(digest) = reference.digest()
+            && let Some(pinned) = cache.lookup_digest(&spec.key(), digest)
+        {
+            return Some(Pulled::from(pinned));
+        }
         let cached_image = cache.lookup(&spec.key())?;
         let is_same = local.is_none_or(|(_, version)| version == cached_image.1);
         is_same.then(|| Pulled::from(cached_image))

@@ -135,6 +135,10 @@ impl Pull {
         let found = LocalImage::open(path)
             .and_then(|local| local.read_image(name))
             .map_err(failed)?;
+        // This is no error: the same image has other digests in a registry, and on other architectures.
+        if name.digest().is_some_and(|digest| digest != found.digest) {
+            tracing::warn!(image = %name, found = %found.digest, "using a local image with another digest");
+        }
         let (config, diff_ids) = read_config(&found.config, found.layers.len()).map_err(failed)?;
         let parts = found.layers.into_iter().zip(&diff_ids);
         let blobs = parts.map(|(file_range, diff_id)| (file_range.bytes, BlobSource::File(file_range), *diff_id));

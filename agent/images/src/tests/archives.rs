@@ -77,6 +77,16 @@ fn a_layout_may_hold_several_images() {
             .unwrap_err()
             .contains("none with the tag three")
     );
+
+    // A digest still selects the cached image after its tag has moved.
+    write(
+        &layout.join("index.json"),
+        format!(r#"{{"manifests": [{}]}}"#, entry(&two, "one")),
+    );
+    let pinned = format!("team/app:one@{one}");
+    assert_eq!(test.get(&pinned).unwrap().digest, one);
+    assert_eq!(test.get("team/app:one").unwrap().digest, two);
+    assert_eq!(Mounted::new(&test.get(&pinned).unwrap().image).read("a"), "1");
 }
 
 #[test]
