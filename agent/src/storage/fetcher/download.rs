@@ -54,7 +54,7 @@ struct PartialDownload<'a> {
     validator: Option<String>,
 }
 
-/// Downloads the file. Returns `None` if the server reports that the cached copy is current.
+/// Downloads the file. Returns `None` to use the cached copy, because it is current or the server is unavailable.
 pub(super) async fn download(
     settings: &Settings,
     spec: DownloadRequest<'_>,
@@ -91,7 +91,11 @@ pub(super) async fn download(
         };
         failures = if part.bytes > bytes_before { 1 } else { failures + 1 };
         let is_cached = spec.cached_version.is_some() && part.bytes == 0;
-        if failures >= if is_cached { CACHED_ATTEMPTS_MAX } else { ATTEMPTS_MAX } {
+        if is_cached && failures >= CACHED_ATTEMPTS_MAX {
+            progress.log(&format!("{error} (tried {failures} times); using the cached copy"));
+            return Ok(None);
+        }
+        if failures >= ATTEMPTS_MAX {
             return Err(format!("{error} (tried {failures} times)"));
         }
         progress.log(&format!("{error}; trying again after {} bytes", part.bytes));

@@ -331,14 +331,7 @@ impl TaskFetch<'_> {
         fetcher
             .cache
             .get(&key, checksum.as_deref(), team, &is_wanted, |file, cached| {
-                let downloaded = self.download(artifact, file, bytes_max, cached);
-                let downloaded = match (downloaded, cached) {
-                    (Err(problem), Some(_)) if is_wanted() => {
-                        self.progress.log(&format!("{problem}; using the cached copy"));
-                        None
-                    }
-                    (downloaded, _) => downloaded?,
-                };
+                let downloaded = self.download(artifact, file, bytes_max, cached)?;
                 if let Some(downloaded) = &downloaded {
                     check(artifact, downloaded.checksum)?;
                 }

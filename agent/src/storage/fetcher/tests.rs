@@ -425,6 +425,24 @@ fn what_is_kept_is_downloaded_once_and_checked_at_each_use() {
 }
 
 #[test]
+fn a_cached_file_is_used_in_an_outage_but_not_after_a_refusal() {
+    for (status, is_used) in [
+        ("503 Unavailable", true),
+        ("404 Not Found", false),
+        ("403 Forbidden", false),
+    ] {
+        let server = Server::start(move |_, nth| match nth {
+            1 => reply("200 OK\r\nETag: \"1\"", b"content"),
+            _ => reply(status, b""),
+        });
+        let place = Place::new();
+        let wanted = kept(&server.url("x"));
+        place.fetch("first", &wanted).unwrap();
+        assert_eq!(place.fetch("second", &wanted).is_ok(), is_used, "{status}");
+    }
+}
+
+#[test]
 fn an_archive_is_unpacked_in_place_of_itself() {
     let archive = include_bytes!("fixtures/tree.tar.gz");
     let server = Server::start(|_, _| reply("200 OK", include_bytes!("fixtures/tree.tar.gz")));
