@@ -38,6 +38,9 @@ impl HashExchange {
 
     /// Fills `self.rows` with the row indices for each worker.
     fn assign_rows(&mut self, batch: &RecordBatch) {
+        // The key of a sink may include an ARRAY or a ROW. Its other columns still send equal keys to one worker.
+        self.columns
+            .retain(|column| key::can_be_key(batch.column(*column).data_type()));
         key::hashes(batch, &self.columns, &mut self.hashes);
         self.rows.iter_mut().for_each(Vec::clear);
         let peers = self.rows.len();

@@ -50,6 +50,10 @@ pub(crate) fn mark_stored_job() {
     VERSION.set(V1);
 }
 
+pub(crate) fn is_stored_job() -> bool {
+    STORED.get()
+}
+
 pub(crate) fn set_planner_version(version: PlanVersion) {
     VERSION.set(version);
 }

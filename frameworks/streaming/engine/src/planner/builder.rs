@@ -15,7 +15,7 @@ use super::relation::{
     Bounds, Relation, WINDOW_END, WINDOW_START, WindowShape, Windows, append_fields, intern, is_last_millisecond,
     named_columns, window_fields,
 };
-use super::{drain, flink_options, routines, version, volatile};
+use super::{drain, flink_options, key_types, routines, version, volatile};
 use crate::batch::{Field, Schema, SchemaRef};
 use crate::capabilities::Connectors;
 use crate::expr::{Expr, Function, Value, budget, type_name};
@@ -127,6 +127,7 @@ impl Planner {
         let (plan, roots) = optimize(Plan { nodes: self.nodes }, &self.roots);
         let (plan, roots) = changelog::apply(&plan, &roots, &self.settings)?;
         volatile::check_retractions(&plan, &self.settings)?;
+        key_types::check(&plan, &self.settings)?;
         Ok((plan, roots))
     }
 

@@ -46,6 +46,7 @@ mod join_keys;
 mod join_order;
 mod json_constructor;
 mod kafka_keys;
+mod key_types;
 mod literal;
 mod match_recognize;
 mod named_window;
