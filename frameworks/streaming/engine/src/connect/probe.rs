@@ -60,6 +60,7 @@ fn list(factory: Box<impl SourceFactory + ?Sized>) -> Result<(Box<dyn Source>, V
         peers: 1,
         waker: Waker::none(),
     })?;
+    source.check_input()?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match source.discover() {

@@ -91,6 +91,14 @@ pub trait Source: fmt::Debug + Send {
         false
     }
 
+    /// Checks that the input exists, unless the job continues at stored positions.
+    ///
+    /// # Errors
+    /// The job must not start without the missing input.
+    fn check_input(&self) -> Result<(), ConnectError> {
+        Ok(())
+    }
+
     /// Restore hook for a [reset](crate::update::SourceReset), called before [`Source::begun`]. Returns the new positions
     /// of `splits`. The job forgets a split that gets none. May block as long as opening the source.
     fn seek(&mut self, splits: &[&str], to: &str) -> Result<BTreeMap<String, Vec<u8>>, ConnectError> {

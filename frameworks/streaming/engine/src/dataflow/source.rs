@@ -140,6 +140,9 @@ impl SourceVertex {
                 phase = Phase::Reloading;
             }
         }
+        if restored.is_empty() {
+            source.check_input().map_err(|error| with_causes(&error))?;
+        }
         let was_caught_up = !restored.is_empty()
             && restored
                 .values()

@@ -171,6 +171,13 @@ impl Source for KafkaSource {
         seek(&self.config.settings, &Vec::from_iter(existing), to)
     }
 
+    fn check_input(&self) -> Result<(), ConnectError> {
+        match self.reader.listing().missing {
+            Some(missing) if !self.config.settings.skip_lost => Err(ConnectError::permanent_msg(missing)),
+            _ => Ok(()),
+        }
+    }
+
     fn begun(&mut self, splits: &[&str]) {
         let topics = &self.config.settings.topics;
         let is_subscribed = |split: &&str| parse_split(split).is_some_and(|(topic, _)| topics.contains(topic));

@@ -204,11 +204,17 @@ fn a_topic_that_came_just_before_the_end_is_found() {
 #[test]
 fn a_topic_that_is_not_there_is_named_at_the_start() {
     let kafka = Kafka::start(&[]);
-    let error = open(&kafka, &[("topic", "t")]).unwrap_err().to_string();
+    let mut source = open(&kafka, &[("topic", "t")]).unwrap();
+    let error = source.check_input().unwrap_err().to_string();
     assert!(
         error.starts_with("topic t does not exist in Kafka at 127.0.0.1:"),
         "{error}"
     );
+
+    // A restored source keeps its partitions, and only reports the topic.
+    source.begun(&["t/0"]);
+    assert_eq!(source.discover().unwrap().splits, ["t/0"]);
+    assert_eq!(source.missing(), Some(error));
 }
 
 #[test]

@@ -322,9 +322,7 @@ impl Reader {
         reader.discover().await?;
         let missing = reader.shared.state().listing.missing.clone();
         match missing {
-            Some(missing) if reader.settings.bounded || !reader.settings.skip_lost => {
-                Err(ConnectError::permanent_msg(missing))
-            }
+            Some(missing) if reader.settings.bounded => Err(ConnectError::permanent_msg(missing)),
             _ => Ok(reader),
         }
     }
