@@ -9,7 +9,7 @@ use arrow_cast::cast;
 use arrow_schema::{ArrowError, Fields};
 
 use crate::batch::{DataType, EVENT_TIME, Field, TIME, TIMESTAMP_MICROS, TimeUnit};
-use crate::encoding::json_nested::{nested_from_json, nested_to_json};
+use crate::encoding::json_nested::{has_overflow, nested_from_json, nested_to_json};
 use crate::encoding::text::is_rounded_decimal;
 use crate::timestamp;
 
@@ -226,9 +226,12 @@ fn convert_scalar(array: &ArrayRef, source: &Field, target: &DataType) -> Result
         }
         // The values are UTC, regardless of the zone annotation.
         (DataType::Timestamp(unit, Some(_)), ..) => cast(&cast(array, &DataType::Timestamp(*unit, None))?, target),
-        (DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View, _, DataType::List(_) | DataType::Struct(_)) => Ok(
-            nested_from_json(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), target),
-        ),
+        (DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View, _, DataType::List(_) | DataType::Struct(_)) => {
+            let json = cast(array, &DataType::Utf8)?;
+            let values = json.as_string::<i32>().iter();
+            let fitting = values.map(|text| text.filter(|text| !has_overflow(text.as_bytes(), target)));
+            Ok(nested_from_json(fitting, target))
+        }
         _ => cast(array, target),
     }
 }
@@ -308,4 +311,19 @@ fn json(array: &ArrayRef, source: &Field, failed_rows: &mut Vec<usize>) -> Resul
             lists.map(|list| list?.strip_prefix('[')?.strip_suffix(']')).collect()
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overflow_in_json_text_fails_its_row() {
+        let texts: ArrayRef = Arc::new(StringArray::from(vec![Some("[1]"), Some("[1, 3000000000]"), None]));
+        let source = Field::new("a", DataType::Utf8, true);
+        let target = DataType::new_list(DataType::Int32, true);
+        let mut failed_rows = Vec::new();
+        convert(&texts, &source, &target, &mut failed_rows).unwrap();
+        assert_eq!(failed_rows, [1]);
+    }
 }
