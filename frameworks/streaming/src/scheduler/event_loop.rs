@@ -28,7 +28,7 @@ use super::job::{Effect, Job, ProbeResult, TaskEvent};
 use super::launching::{attempt_of_task, request_id};
 use super::monitors::{self, Monitor};
 use super::placement::Search;
-use super::record::Millis;
+use super::record::{Millis, Outcome};
 use super::releases::AgentReleases;
 use super::script::{Plans, ScriptFacts};
 use super::store::{Recovered, Store, StoreError, is_stored};
@@ -43,7 +43,7 @@ use crate::worker_summary::DetailedStatus;
 
 /// The interval of timer checks.
 pub(super) const TICK: Duration = Duration::from_millis(100);
-/// The number of ended jobs that are kept for each role.
+/// The number of ended jobs that are kept for each role, besides its stopped jobs.
 const ENDED_JOBS_MAX: usize = 100;
 
 /// A message to the scheduler.
@@ -349,10 +349,13 @@ impl Streaming {
             .record_failure(self.clock.now(), &request_id(job.record()), agent_id);
     }
 
-    /// Removes the oldest ended job of a role that has too many.
+    /// Removes the oldest ended job of a role that has too many. A stopped job stays, because it is meant to resume.
     async fn prune_ended_jobs(&mut self) {
         let mut ended: BTreeMap<&str, Vec<(Option<Millis>, &str)>> = BTreeMap::new();
         for record in self.jobs.values().filter(|job| job.has_ended()).map(Job::record) {
+            if record.outcome == Some(Outcome::Stopped) {
+                continue;
+            }
             let of_role = ended.entry(record.spec().role_or(&self.config.role)).or_default();
             of_role.push((record.ended_ms, record.name()));
         }

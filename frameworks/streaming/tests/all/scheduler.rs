@@ -740,17 +740,18 @@ async fn a_job_keeps_the_planner_version_of_its_state() {
 #[tokio::test]
 async fn the_last_hundred_jobs_that_ended_are_kept_for_each_role() {
     let cluster = Cluster::start().await;
-    let names: Vec<String> = (100..203).map(|number| format!("job-{number}")).collect();
+    let names: Vec<String> = (100..204).map(|number| format!("job-{number}")).collect();
     for (index, name) in names.iter().enumerate() {
         let role = if index == 1 { "other" } else { "web" };
         let spec = JobSpec::from_yaml(&format!("{{name: {name}, role: {role}, program: [./job]}}")).unwrap();
-        // The oldest job keeps running.
-        let changes = [Some(Change::Run(Box::new(spec))), (index > 0).then_some(Change::Cancel)];
+        // The oldest job keeps running, and a stopped job does not count.
+        let end = if index == 2 { Change::Stop } else { Change::Cancel };
+        let changes = [Some(Change::Run(Box::new(spec))), (index > 0).then_some(end)];
         for change in changes.into_iter().flatten() {
             cluster.remote().change(name, change).await.unwrap().unwrap();
         }
     }
-    let kept = || names[..2].iter().chain(&names[3..]);
+    let kept = || names[..3].iter().chain(&names[4..]);
     let waiting = cluster.remote().wait_for(|catalogue| catalogue.jobs.keys().eq(kept()));
     tokio::time::timeout(TIMEOUT, waiting).await.unwrap().unwrap();
 }
