@@ -104,15 +104,13 @@ pub(super) fn task(
         task_id: task_id.into(),
         command: Some(command),
         kill_policy: Some(kill_policy(KILL_GRACE)),
-        container: task_info::container_with(None, volumes(spec, options, &assignment.store)).map(Box::new),
+        container: task_info::container_with(spec.image.as_deref(), volumes(spec, options, &assignment.store))
+            .map(Box::new),
         limits: options.resources(spec).task_limits(),
         ..TaskInfo::default()
     };
-    let mut task = Task::from(info);
-    if let Some(image) = &spec.image {
-        task = task.image(image);
-    }
-    task.port("data")
+    Task::from(info)
+        .port("data")
         .label("streaming.job", &spec.name)
         .label("streaming.attempt", assignment.attempt.to_string())
 }
