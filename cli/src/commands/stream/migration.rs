@@ -152,8 +152,14 @@ pub(super) async fn reload(
     args.report(&client, name, &accepted, false).await
 }
 
-/// Prints the query plan of a script, and what an update would do if the cluster has a job of that name.
-pub(super) async fn plan(target: &StreamingArgs, update: &UpdateArgs, format: Format) -> Result<Verdict, Failure> {
+/// Prints the query plan of a script, and what an update would do if the cluster has a job of that name. With
+/// `needs_verdict`, a failed dry run is an error instead of a warning.
+pub(super) async fn plan(
+    target: &StreamingArgs,
+    update: &UpdateArgs,
+    format: Format,
+    needs_verdict: bool,
+) -> Result<Verdict, Failure> {
     let (job, stated) = update.spec.read_unchecked()?;
     let tree = job
         .spec
@@ -163,10 +169,19 @@ pub(super) async fn plan(target: &StreamingArgs, update: &UpdateArgs, format: Fo
         .transpose()
         .map_err(Failure::rejected)?;
     let name = job.spec.name.clone();
-    let mut planned = dry_run(target, update, job, &stated).await.unwrap_or_else(|failure| {
-        eprintln!("warning: the script was not compared with a job `{name}`: {failure}");
-        None
-    });
+    let mut planned = match dry_run(target, update, job, &stated).await {
+        Ok(planned) => planned,
+        Err(failure) if needs_verdict => return Err(failure),
+        Err(failure) => {
+            eprintln!("warning: the script was not compared with a job `{name}`: {failure}");
+            None
+        }
+    };
+    let verdict = match &planned {
+        Some((planned, _)) if planned.unchanged => Verdict::Unchanged,
+        Some((Accepted { review, .. }, _)) if review.refusal.is_some() || review.lacks_room => Verdict::Blocked,
+        _ => Verdict::Changed,
+    };
     planned.iter().for_each(|(planned, _)| planned.review.print_warnings());
     if let Some((new, _)) = planned.take_if(|(planned, _)| planned.created) {
         new.review
@@ -182,11 +197,6 @@ pub(super) async fn plan(target: &StreamingArgs, update: &UpdateArgs, format: Fo
 
     let (planned, resets) = planned.unzip();
     let resets = resets.unwrap_or_default();
-    let verdict = match &planned {
-        Some(planned) if planned.unchanged => Verdict::Unchanged,
-        Some(Accepted { review, .. }) if review.refusal.is_some() || review.lacks_room => Verdict::Blocked,
-        _ => Verdict::Changed,
-    };
     let review = planned.map(|planned| planned.review);
     if format != Format::Table {
         output::document(format, &json!({ "plan": tree, "update": review, "resets": resets }))?;

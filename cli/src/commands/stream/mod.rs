@@ -281,7 +281,8 @@ pub(crate) async fn run(command: StreamCommand) -> Result<ExitCode, Failure> {
             format,
             exit_code,
         } => {
-            return Ok(exit_code.of(migration::plan(&target, &update, format.output).await?));
+            let verdict = migration::plan(&target, &update, format.output, exit_code.detailed_exitcode).await?;
+            return Ok(exit_code.of(verdict));
         }
         StreamCommand::Peek { input, options } => local::peek(&input, &options),
         StreamCommand::Try(args) => local::run(&args).await,

@@ -44,7 +44,7 @@ pub(crate) struct RemovalArgs {
 pub(crate) struct ExitCodeArgs {
     /// Exit with 0 if nothing would change, with 8 for a change, and with 9 for one that cannot be carried out now.
     #[arg(long)]
-    detailed_exitcode: bool,
+    pub(crate) detailed_exitcode: bool,
 }
 
 /// The result of a plan, whose value is its detailed exit code.

@@ -53,6 +53,7 @@ async fn an_update_starts_no_copy_and_names_what_it_resets() -> anyhow::Result<(
     assert_eq!(column(&jobs.directory.join("out"), "n")?, [1]);
 
     let copy = script(&jobs, "billing_v2", &COPY.replace("/out", "/out/"))?;
+    stream(&jobs, 9, &format!("plan {copy} --detailed-exitcode")).await?;
     let refusal = stream(&jobs, 5, &format!("update {copy}")).await?;
     let update = format!("{copy} {}", remedy(&refusal, "--name")?);
     let plan = stream(&jobs, 8, &format!("plan {update} --detailed-exitcode")).await?;
