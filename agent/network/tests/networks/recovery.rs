@@ -47,6 +47,9 @@ fn the_next_process_takes_containers_over() {
         ["web", "other"].iter().for_each(|container| next.disconnect(container));
         // Open sockets keep their namespace alive.
         drop((open, server));
+        // So does a closed socket whose peer has become unreachable. The second reconciliation removes its link.
+        next.reconcile();
+        next.reconcile();
         host.wait_for_traces(&before);
     });
 }

@@ -80,7 +80,7 @@ fn a_backfill_offer_is_not_copied() {
            answer accepted
            f2 <- subscribed as m1-F0002
            f2 <- offers o2 a1 cpus:4;mem:32 lent until 55001ms, o3 a1 mem:992
-         > 3ms f3 subscribes can=OPTIMISTIC_OFFERS
+         > 3ms f3 subscribes can=BACKFILL,OPTIMISTIC_OFFERS
            propose put f3
            answer accepted
            f3 <- subscribed as m1-F0003

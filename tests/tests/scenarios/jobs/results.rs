@@ -223,6 +223,10 @@ async fn at_the_disk_quota_new_runs_are_refused_and_scheduled_ones_wait() -> any
     fails(anna, &["job", "run", &job(&teams, "often", fields)?], 0, REASON).await?;
     fails(anna, &["job", "start", "often"], 5, REASON).await?;
     until_reported(anna).await?;
+    until("the first run", async || {
+        Ok(anna.run(&["job", "show", "often.1"]).await?.code == 0)
+    })
+    .await?;
     until_shown(anna, "often.1", "(big.2 has ").await?;
     anna.succeed(&["job", "pause", "often"]).await?;
     anna.succeed(&["job", "clean", "big.2"]).await?;
