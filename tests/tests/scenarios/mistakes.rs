@@ -154,8 +154,8 @@ const MISTAKES: &[(&str, &[Case])] = &[
     ("a crash where the specification asks for a pause", &[
         (SERVICES, "command: exit 9, update: {on_failure: pause}", Paused, "code 9"),
     ]),
-    ("a mistyped secret of all roles", &[
-        (STREAM, "env: {KEY: '{{secret.all/kye}}'}", Refused, "all/kye"),
+    ("a mistyped secret that only the masters can see", &[
+        (STREAM, "env: {KEY: '{{secret.all/kye}}'}", RolledBack, "all/kye"),
     ]),
     ("a forgotten secret", &[
         (STREAM, "env: null", Refused, "--secret KEY=shop/key"),
