@@ -271,9 +271,10 @@ async fn remove(Transfer(session): Transfer, request: RequestId, Path(id): Path<
 }
 
 async fn remove_results(session: &Session, removal: Removal) -> Result<Cleaned, RequestError> {
+    let holders = removal.holders.clone();
     let cleaned = removal.run(&session.api.masters).await;
-    let refreshed = session.call(|jobs, _, _| {
-        jobs.refresh_results();
+    let refreshed = session.call(move |jobs, _, _| {
+        jobs.refresh_results(&holders);
         ready(Ok(())).boxed()
     });
     // A scheduler that misses this learns of the removal from the agents.

@@ -75,6 +75,8 @@ pub(crate) struct Revision {
 struct AgentResults {
     groups: BTreeMap<String, Group>,
     listed_at: Option<Instant>,
+    /// True if results were deleted outside a round, since the latest request was made.
+    has_removals: bool,
     /// The groups that have changed since the latest request was made.
     changed: BTreeSet<String>,
     /// The revision of each group at which its tasks were compared with its run.
@@ -127,7 +129,8 @@ impl AgentResults {
             LISTING_TTL
         };
         let is_stale = !std::mem::take(&mut self.changed).is_empty() || age.is_none_or(|age| age >= ttl);
-        (is_stale || request != ResultsRequest::default()).then_some(request)
+        let has_removals = std::mem::take(&mut self.has_removals);
+        (is_stale || has_removals || request != ResultsRequest::default()).then_some(request)
     }
 
     fn set_groups(&mut self, mut groups: BTreeMap<String, Group>, removed_bytes: u64) {
@@ -156,6 +159,13 @@ impl Ledger {
         group.seconds = LEASE.as_secs();
         role.clone_into(&mut group.role);
         *self.bytes_by_role.entry(role.to_owned()).or_default() += bytes;
+    }
+
+    /// Makes the next round call an agent on which results were deleted.
+    pub(crate) fn record_removal(&mut self, agent_id: &str) {
+        if let Some(agent) = self.agents.get_mut(agent_id) {
+            agent.has_removals = true;
+        }
     }
 
     /// Begins a round of calls. Returns the request that is due, if any, for each agent in the account.

@@ -197,7 +197,10 @@ impl Jobs {
     }
 
     /// Asks the agents again after a removal.
-    pub(crate) fn refresh_results(&mut self) {
+    pub(crate) fn refresh_results(&mut self, agent_ids: &BTreeSet<String>) {
+        for agent_id in agent_ids {
+            self.results.ledger.record_removal(agent_id);
+        }
         self.results.next_round_at = None;
     }
 }
