@@ -14,7 +14,7 @@ usage() {
     echo "usage: install.sh [--prefix DIRECTORY] [--from URL]
 
   --prefix DIRECTORY  Where to install: by default /usr/local for root, and ~/.local for other users
-  --from URL          Directory with the tarballs and SHA256SUMS, such as a mirror or file:///PATH"
+  --from URL          Directory with the tarballs and SHA256SUMS, such as a mirror or a local path"
 }
 
 die() {
@@ -22,9 +22,23 @@ die() {
     exit 1
 }
 
+# Quotes a word for a command that the user will paste.
+quoted() {
+    case $1 in
+        *[!A-Za-z0-9_./-]*) printf "'%s'" "$(printf %s "$1" | sed "s/'/'\\\\''/g")" ;;
+        *) printf %s "$1" ;;
+    esac
+}
+
 parse_arguments() {
     while [ $# -gt 0 ]; do
         case $1 in
+            --from=* | --prefix=*)
+                option=$1
+                shift
+                set -- "${option%%=*}" "${option#*=}" "$@"
+                continue
+                ;;
             --from) from=${2:?--from needs a URL} ;;
             --prefix) prefix=${2:?--prefix needs a directory} ;;
             -h | --help) usage; exit ;;
@@ -46,7 +60,7 @@ check_machine() {
         'Linux x86_64' | 'Linux aarch64') ;;
         *) die "there is no download for $(uname -s) on $machine, only for Linux on x86_64 and aarch64" ;;
     esac
-    for program in curl tar gzip sha256sum find; do
+    for program in curl tar gzip sha256sum find sed; do
         command -v "$program" >/dev/null || die "$program is not installed"
     done
     mkdir -p "$prefix" && [ -w "$prefix" ] || die "cannot write to $prefix. Pass another --prefix, or run as root"
@@ -55,12 +69,23 @@ check_machine() {
     if [ "$prefix" = /usr/local ] && [ -e /usr/bin/proffer ]; then
         die "a package has installed /usr/bin/proffer. Upgrade that package, or pass another --prefix"
     fi
+    # Replacing the link would leave its target old, and the target may belong to another installation.
+    if [ -L "$prefix/bin/proffer" ]; then
+        die "$prefix/bin/proffer is a symbolic link. Remove it, or pass another --prefix"
+    fi
 }
 
 download() {
+    case $from in
+        *://*) url=$(printf %s "${from%/}/$1" | sed 's/ /%20/g') ;;
+        *)
+            cp -- "$from/$1" "$work/$1" || die "failed to copy $from/$1. Nothing was installed"
+            return
+            ;;
+    esac
     # A transfer that stalls for a minute fails, and a redirect may not leave HTTPS.
     curl --fail --silent --show-error --location --proto-redir =https --speed-time 60 \
-        --output "$work/$1" --url "${from%/}/$1" || die "failed to download ${from%/}/$1. Nothing was installed"
+        --output "$work/$1" --url "$url" || die "failed to download $url. Nothing was installed"
 }
 
 unpack_verified_tarball() {
@@ -74,7 +99,7 @@ unpack_verified_tarball() {
         die "$tarball does not match its checksum. Nothing was installed"
 
     mkdir "$work/files"
-    tar -xzof "$work/$tarball" -C "$work/files" --strip-components 1 ||
+    (cd "$work/files" && tar -xzof "../$tarball" --strip-components 1) ||
         die "failed to unpack $tarball. Nothing was installed"
     version=$("$work/files/bin/proffer" --version) || die "the program does not run here. Nothing was installed"
     # The units name the program in /usr/local.
@@ -108,6 +133,16 @@ register_units() {
     if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 }
 
+# `proffer init` and `proffer join` copy the program from any other prefix, and the units run that copy.
+report_other_copy() {
+    copy=/usr/local/bin/proffer
+    if [ -r "$copy" ] && [ "$(sha256sum < "$copy")" != "$(sha256sum < "$prefix/bin/proffer")" ]; then
+        echo "$copy is another version, and the units of 'proffer init' and 'proffer join' run that copy"
+        printf '%s\n' "to replace it, run as root: install $(quoted "$prefix/bin/proffer") $(quoted "$copy")"
+        next_step="then repeat your 'proffer init' or 'proffer join', which updates the units, and restart them"
+    fi
+}
+
 parse_arguments "$@"
 check_machine
 # /tmp may forbid running programs.
@@ -115,7 +150,7 @@ work=$(mktemp -d "$prefix/.proffer-install.XXXXXX")
 trap clean_up EXIT
 trap 'exit 1' HUP INT TERM
 
-next_step="try it: $prefix/bin/proffer demo"
+next_step="try it: $(quoted "$prefix/bin/proffer") demo"
 if [ -e "$prefix/bin/proffer" ]; then
     next_step="running masters, agents and schedulers keep their version until you restart them"
 fi
@@ -125,7 +160,8 @@ if [ "$prefix" = /usr/local ] && [ "$(id -u)" = 0 ]; then register_units; fi
 
 echo "installed $version in $prefix"
 if [ "$(command -v proffer)" != "$prefix/bin/proffer" ]; then
-    echo "put it on your PATH: export PATH=\"$prefix/bin:\$PATH\""
+    printf '%s\n' "put it on your PATH: export PATH=$(quoted "$prefix/bin"):\"\$PATH\""
 fi
-echo "$next_step"
+report_other_copy
+printf '%s\n' "$next_step"
 }

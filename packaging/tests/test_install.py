@@ -71,6 +71,8 @@ class Install(unittest.TestCase):
         self.addCleanup(self.server.shutdown)
         self.address = f"http://127.0.0.1:{self.server.server_port}"
         self.script = SCRIPT.replace("from=''", f"from='{self.address}'")
+        self.copy = self.home / "copy"
+        self.script = self.script.replace("copy=/usr/local/bin/proffer", f"copy='{self.copy}'")
 
         self.publish("1.0")
         self.assert_installs("1.0 x86_64")
@@ -129,6 +131,40 @@ class Install(unittest.TestCase):
         with subprocess.Popen(["cat"], executable=program, stdin=subprocess.PIPE) as running:
             self.assertIn("until you restart them", self.assert_installs("2.0 x86_64"))
         self.assertEqual(running.returncode, 0)
+
+    def test_the_printed_command_replaces_the_running_copy_of_the_units(self) -> None:
+        shutil.copy("/bin/cat", self.copy)
+        with subprocess.Popen(["cat"], executable=self.copy, stdin=subprocess.PIPE):
+            command = self.assert_installs("2.0 x86_64").split("run as root: ")[1].splitlines()[0]
+            self.assertEqual(self.shell(f"{command} && ./copy").stdout, "2.0 x86_64\n")
+        self.assertNotIn("another version", self.assert_installs("2.0 x86_64"))
+
+    def test_the_printed_commands_quote_the_prefix(self) -> None:
+        for name in ["a b", "it's=$x\"\\t"]:
+            self.prefix = self.home / name
+            output = self.assert_installs("2.0 x86_64", f"--prefix={name}")
+            export, demo = (line.split(": ")[1] for line in output.splitlines()[-2:])
+            self.assertEqual(self.shell(f"{demo}; {export}; proffer").stdout, "2.0 x86_64\n" * 2)
+
+    def test_an_empty_prefix(self) -> None:
+        self.assert_fails_and_changes_nothing("needs a directory", "--prefix=")
+
+    def test_a_local_release(self) -> None:
+        release = self.home / "my release"
+        release.mkdir()
+        self.assert_fails_and_changes_nothing("failed to copy", "--from", str(release))
+        for path, body in self.server.files.items():
+            (release / path[1:]).write_bytes(body)
+        self.server.files.clear()
+        for source in [str(release), release.name, f"file://{release}", release.as_uri()]:
+            self.assert_installs("2.0 x86_64", f"--from={source}")
+
+    def test_a_symbolic_link_in_place_of_the_program(self) -> None:
+        program = self.prefix / "bin/proffer"
+        program.symlink_to(program.rename(self.home / "target"))
+        self.assert_fails_and_changes_nothing("is a symbolic link. remove it")
+        program.unlink()
+        self.assert_installs("2.0 x86_64")
 
     def test_the_machine_selects_the_tarball(self) -> None:
         self.set_machine("Linux", "aarch64")
