@@ -62,7 +62,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
         Some(_) => args.role.clone(),
         None => Some(args.target.clone()),
     };
-    if framework.is_none() {
+    let is_role = framework.is_none();
+    if is_role {
         let roles = operator.get_roles().await.or_fail(cluster)?;
         if !roles.iter().any(|role| role.name == args.target) {
             return workload(cluster, output, &args.target).await;
@@ -84,7 +85,30 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
     if let Some(omitted) = explained.omitted {
         eprintln!("{omitted} more frameworks of the role are not shown; name one to see it");
     }
+    #[cfg(feature = "services")]
+    if is_role {
+        explain_service_of_same_name(cluster, &args.target).await;
+    }
     Ok(())
+}
+
+/// Explains a service that is named like a role. It uses standard error, because scripts parse the role's rows.
+#[cfg(feature = "services")]
+async fn explain_service_of_same_name(cluster: &ClusterArgs, name: &str) {
+    // Explaining a role must not depend on a scheduler.
+    let request = Box::pin(super::service::default_status(cluster, name));
+    let Ok(Ok(service)) = tokio::time::timeout(Duration::from_secs(5), request).await else {
+        return;
+    };
+    eprintln!(
+        "{name} is also a service, with {} of {} instances ready; see `proffer service show {name}`",
+        service.ready, service.wanted
+    );
+    for instance in &service.instances {
+        if let Some(reason) = &instance.pending_reason {
+            eprintln!("{}: {}", plain(&service.name_of(instance)), plain(reason));
+        }
+    }
 }
 
 /// Explains the service with this name, or else the streaming job, or else the batch job or run.

@@ -404,6 +404,11 @@ pub(crate) async fn all(client: &SchedulerClient) -> Result<BTreeMap<String, Ser
 
 /// Shows what the instances of a service wait for.
 pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) -> Result<(), Failure> {
+    listing::why(output, &default_status(cluster, id).await?)
+}
+
+/// Asks the default scheduler for a service.
+pub(crate) async fn default_status(cluster: &ClusterArgs, id: &str) -> Result<ServiceStatus, Failure> {
     let scheduler = SchedulerArgs {
         cluster: cluster.clone(),
         framework: "services".to_owned(),
@@ -412,7 +417,7 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
         noun: "service",
     };
     let client = SchedulerClient::find_registered(&scheduler).await?;
-    listing::why(output, &status(&client, id).await?)
+    status(&client, id).await
 }
 
 async fn exec_in(

@@ -154,6 +154,20 @@ async fn a_server_on_loopback_fails_the_wait() -> anyhow::Result<()> {
     teams.stop().await
 }
 
+#[tokio::test]
+#[ignore = "run by .ci/run services"]
+async fn why_explains_a_service_that_is_named_like_its_role() -> anyhow::Result<()> {
+    require_isolation!();
+    let teams = start("deployment-same-name").await?;
+    let file = service(&teams, "a", &json!({"command": "exec sleep 1000", "cpus": 512}))?;
+    teams.a.succeed(&["service", "run", &file]).await?;
+    let is_explained = async || Ok(teams.a.run(&["why", "a"]).await?.text().contains("a.0: "));
+    until("the reason", is_explained).await?;
+    expect(&teams.a, "why a", 0, &["`proffer service show a`"]).await?;
+    expect(&teams.a, "service show a", 0, &["512"]).await?;
+    teams.stop().await
+}
+
 /// An HTTPS server that accepts only requests with the right `Host` and `Authorization`.
 const GUARDED_SERVER: &str = r#"
 import http.server, os, ssl
