@@ -7,7 +7,7 @@ use proffer_proto::v1::AgentId;
 
 use super::{DEFAULT_FRAMEWORK, JobScheduler, SchedulerClient, decode, percent_encoded};
 use crate::commands::{ClusterArgs, OrFail};
-use crate::exit::Failure;
+use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
 
 /// These commands must work while the scheduler does not.
@@ -32,11 +32,20 @@ pub(crate) async fn kept(cluster: &ClusterArgs, agent: Option<&AgentId>) -> Resu
         decode(
             client
                 .request("GET", &format!("/v1/results{}", query.unwrap_or_default()), None)
-                .await?,
+                .await
+                .map_err(explain_missing_route)?,
         )
     };
     let response = tokio::time::timeout(TIMEOUT, request).await;
     response.map_err(|_| Failure::failed("their scheduler does not respond"))?
+}
+
+/// An older scheduler has results too, so its 404 does not mean that there are none.
+fn explain_missing_route(failure: Failure) -> Failure {
+    if failure.kind == FailureKind::NotFound {
+        return Failure::failed("their scheduler cannot list them until it is upgraded to 0.1.4 or later");
+    }
+    failure
 }
 
 /// Names the runs whose results become unavailable with an agent.
@@ -60,4 +69,16 @@ pub(crate) async fn warn_before_retirement(cluster: &ClusterArgs, agent: &AgentI
         Err(failure) => format!("failed to check agent {agent} for results of batch jobs: {failure}"),
     };
     eprintln!("warning: {}", printable(&warning));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_route_asks_for_an_upgrade() {
+        let missing = explain_missing_route(Failure::not_found("status 404 for GET /v1/results"));
+        assert!(missing.message.contains("upgraded to 0.1.4"));
+        assert_eq!(explain_missing_route(Failure::failed("busy")).message, "busy");
+    }
 }
