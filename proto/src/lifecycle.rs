@@ -17,7 +17,8 @@ pub const STOP_SIGNAL_LABEL: &str = "proffer/stop-signal";
 pub const ORDERED_DRAIN_LABEL: &str = "proffer/ordered-drain";
 
 /// The task label, with the value `true`, that marks a task with [`ORDERED_DRAIN_LABEL`] as free of state. Its sudden
-/// loss costs availability but no quorum, so `proffer maintenance start` does not refuse to kill it.
+/// loss costs availability but no quorum, so `proffer maintenance start` does not refuse to kill it. A drain gives it
+/// up to 30 seconds to move before it kills the agent's other tasks.
 pub const STATELESS_LABEL: &str = "proffer/stateless";
 
 /// The prefix of the task labels that set the permissions of secret volumes. The rest of the key is the volume's

@@ -5,7 +5,8 @@
 //! operator can reactivate the agent at any time.
 //!
 //! A task with [`ORDERED_DRAIN_LABEL`] is left to its scheduler, which stops the task once its service can tolerate
-//! losing that instance. The drain kills such a task only after `max_grace_period`.
+//! losing that instance. The drain kills such a task only after `max_grace_period`. If the task also has
+//! [`STATELESS_LABEL`], it gets a head start over the agent's other tasks, which could take the room for its move.
 //!
 //! ```text
 //! (offered) --DRAIN_AGENT--> draining --tasks and then executors ended, updates acknowledged--> drained [--mark_gone--> gone]
@@ -21,7 +22,7 @@ use proffer_proto::internal::link::master_message::Body as ToAgent;
 use proffer_proto::internal::link::{self};
 use proffer_proto::internal::registry as wire;
 use proffer_proto::internal::registry::change::Body;
-use proffer_proto::lifecycle::ORDERED_DRAIN_LABEL;
+use proffer_proto::lifecycle::{ORDERED_DRAIN_LABEL, STATELESS_LABEL};
 use proffer_proto::v1::master::call::DrainAgent;
 use proffer_proto::v1::{self, DrainConfig, DrainState};
 
@@ -37,6 +38,12 @@ use crate::state::task::Task;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{executor, feature_level};
+
+/// The longest time for which a drain kills nothing while stateless tasks move. It is limited because their
+/// replacements may need the quota that the other tasks use.
+const HEAD_START_MAX: Duration = Duration::from_secs(30);
+/// The interval at which a drain checks whether the stateless tasks have moved.
+const HEAD_START_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum DrainRequest {
@@ -196,17 +203,29 @@ pub(crate) fn kill_tasks(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agent
     let (Some(drain), Some(connection)) = (drain, agent.connection()) else {
         return;
     };
+    let started_at = Timestamp::from_millis_i64(drain.started_ms);
     let deadline = drain.config.max_grace_period.map(|grace| {
         let grace = Duration::from_nanos(grace.nanoseconds.unsigned_abs());
-        Timestamp::from_millis_i64(drain.started_ms).plus(grace)
+        started_at.plus(grace)
     });
     let is_overdue = deadline.is_some_and(|at| at <= step.now);
     let tasks = agent.tasks.iter().map(|task| &cluster.tasks[*task]);
     let tasks: Vec<&Task> = tasks.filter(|task| !task.state().is_terminal()).collect();
+
+    let may_wait = !is_overdue && step.now.since(started_at) < HEAD_START_MAX;
+    if may_wait && tasks.iter().copied().any(awaits_replacement) {
+        let next_check = step.now.plus(HEAD_START_CHECK_INTERVAL);
+        let next_check = deadline.map_or(next_check, |deadline| deadline.min(next_check));
+        cluster.timers.set(Timer::DrainDeadline(slot), next_check);
+        return;
+    }
+
     // Killing one task of a group kills the whole group, so a task with the ordered drain label protects all tasks of
     // its executor.
     let executor_of = |task: &Task| (task.framework, task.record.executor());
-    let ordered = tasks.iter().filter(|task| !is_overdue && is_ordered(task));
+    let ordered = tasks
+        .iter()
+        .filter(|task| !is_overdue && has_flag(task, ORDERED_DRAIN_LABEL));
     let spared: BTreeSet<_> = ordered.map(|task| executor_of(task)).collect();
     for task in tasks {
         if spared.contains(&executor_of(task)) {
@@ -225,11 +244,13 @@ pub(crate) fn kill_tasks(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agent
     }
 }
 
-fn is_ordered(task: &Task) -> bool {
+fn awaits_replacement(task: &Task) -> bool {
+    task.pending_kill.is_none() && has_flag(task, ORDERED_DRAIN_LABEL) && has_flag(task, STATELESS_LABEL)
+}
+
+fn has_flag(task: &Task, key: &str) -> bool {
     let labels = task.record.task().labels.unwrap_or_default().labels;
-    labels
-        .iter()
-        .any(|label| label.key == ORDERED_DRAIN_LABEL && label.value() == "true")
+    labels.iter().any(|label| label.key == key && label.value() == "true")
 }
 
 /// Marks empty agents as drained, and drained agents as gone if that was requested.

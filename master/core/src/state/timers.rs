@@ -16,7 +16,7 @@ pub(crate) enum Timer {
     AgentTimeout(AgentSlot),
     /// The retry of a registry change for an agent's drain, after raft dropped the proposed change.
     Drain(AgentSlot),
-    /// The end of a drain's `max_grace_period`. The drain then also kills the tasks that it left to their schedulers.
+    /// The next time at which a drain may kill more tasks: a check of the head start, or the end of `max_grace_period`.
     DrainDeadline(AgentSlot),
     /// The next heartbeat to a connected framework.
     Heartbeat(FrameworkSlot),

@@ -1,18 +1,87 @@
 //! Draining, deactivation and reactivation of agents.
 
-use proffer_proto::lifecycle::ORDERED_DRAIN_LABEL;
+use proffer_proto::lifecycle::{ORDERED_DRAIN_LABEL, STATELESS_LABEL};
 use proffer_proto::v1;
 
 use super::check;
 
-/// Tasks whose names begin with `ordered` have the label for ordered drains.
+/// Tasks whose names begin with `ordered` have the label for ordered drains. The task `stateless` is also free of state.
 pub(super) fn labels_of(task: &str) -> Option<v1::Labels> {
-    task.starts_with("ordered").then(|| v1::Labels {
-        labels: vec![v1::Label {
-            key: ORDERED_DRAIN_LABEL.into(),
-            value: Some("true".into()),
-        }],
+    let keys: &[&str] = match task {
+        "stateless" => &[ORDERED_DRAIN_LABEL, STATELESS_LABEL],
+        _ if task.starts_with("ordered") => &[ORDERED_DRAIN_LABEL],
+        _ => return None,
+    };
+    let labels = keys.iter().map(|key| v1::Label {
+        key: (*key).into(),
+        value: Some("true".into()),
+    });
+    Some(v1::Labels {
+        labels: labels.collect(),
     })
+}
+
+const STATELESS_BESIDE_BATCH: &str = "> 0ms level 2
+    > 0ms f1 subscribes
+      propose put f1
+      answer accepted
+      f1 <- subscribed as m1-F0001
+    > 0ms a1 registers cpus:2;mem:64
+      propose admit a1
+      a1 <- registered as m1-A0001
+      f1 <- offers o1 a1 cpus:2;mem:64
+    > 0ms f1 accepts o1 launch=stateless:cpus,1;mem,32+t2:cpus,1;mem,32 refuse=0
+      answer accepted
+      a1 <- launch f1/stateless cpus:1;mem:32, f1/t2 cpus:1;mem:32";
+
+#[test]
+fn other_tasks_are_killed_once_the_stateless_ones_have_moved() {
+    check(&format!(
+        "{STATELESS_BESIDE_BATCH}
+         > 0ms operator drains a1
+           propose stand a1 off draining
+           answer accepted
+         > 250ms tick
+         > 300ms f1 kills stateless
+           answer accepted
+           a1 <- kill f1/stateless
+         > 500ms tick
+           a1 <- kill f1/t2 to drain"
+    ));
+}
+
+#[test]
+fn the_head_start_ends_at_the_deadline() {
+    check(&format!(
+        "{STATELESS_BESIDE_BATCH}
+         > 0ms operator drains a1 grace=1
+           propose stand a1 off draining
+           answer accepted
+         > 999ms tick
+         > 1000ms tick
+           a1 <- kill f1/stateless to drain
+           a1 <- kill f1/t2 to drain"
+    ));
+}
+
+#[test]
+fn the_head_start_ends_after_30_seconds_despite_an_election() {
+    check(&format!(
+        "{STATELESS_BESIDE_BATCH}
+         > 0ms operator drains a1
+           propose stand a1 off draining
+           answer accepted
+         > 29750ms restarts as m2
+           propose away f1 until 89750ms
+         > 29750ms f1 subscribes
+           propose back f1
+           answer accepted
+           f1 <- subscribed as m1-F0001
+         > 29750ms a1 registers tasks=f1/stateless:RUNNING:cpus,1;mem,32+f1/t2:RUNNING:cpus,1;mem,32
+           a1 <- registered as m1-A0001
+         > 30000ms tick
+           a1 <- kill f1/t2 to drain"
+    ));
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Instances move off an agent before maintenance or a drain. The replacement starts first.
 
-use anyhow::ensure;
-use proffer_tests::{Cluster, DEADLINE, require_isolation};
+use anyhow::{Context as _, ensure};
+use proffer_tests::{Cluster, DEADLINE, Teams, require_isolation};
 use serde_json::{Value, json};
 
 use super::Services;
+use super::deployments::{expect, service};
 use crate::{administer, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,6 +70,45 @@ async fn instances_leave_a_machine_before_it_is_maintained_or_drained() -> anyho
     services.ask("DELETE", "/v1/services/web", "", 202).await?;
     services.stop().await?;
     cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run services"]
+async fn a_drained_batch_task_does_not_take_the_room_for_a_service() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut teams = Teams::start(Cluster::builder("services-move-first").agents(2).cpus(2.0)).await?;
+    teams.start_services().await?;
+    teams.start_jobs().await?;
+    let admin = &teams.admin;
+    let agents = admin.json(&["agents"]).await?;
+    let drained = agents[0]["id"].as_str().context("no first agent")?;
+    let other = agents[1]["id"].as_str().context("no second agent")?;
+    let running = async || -> anyhow::Result<usize> {
+        let tasks = admin.json(&["tasks"]).await?;
+        let states = tasks
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|task| task["state"].to_string());
+        Ok(states.filter(|state| state.to_lowercase().contains("running")).count())
+    };
+    let batch = |name: &str| format!("job run --name={name} --cpus=0.8 --mem=32 -- sleep 1000");
+
+    // Each agent fits two tasks, so the other one has room for either the service or the drained batch task.
+    admin.succeed(&["agents", "deactivate", drained]).await?;
+    expect(&teams.b, &batch("stays"), 0, &[]).await?;
+    until("the first task", async || Ok(running().await? == 1)).await?;
+    admin.succeed(&["agents", "deactivate", other]).await?;
+    admin.succeed(&["agents", "reactivate", drained]).await?;
+    expect(&teams.b, &batch("drained"), 0, &[]).await?;
+    let file = service(&teams, "web", &json!({"command": "exec sleep 1000", "cpus": 0.8}))?;
+    teams.a.succeed(&["service", "run", &file, "--wait"]).await?;
+    until("all tasks", async || Ok(running().await? == 3)).await?;
+    admin.succeed(&["agents", "reactivate", other]).await?;
+
+    tokio::time::timeout(DEADLINE, admin.succeed(&["agents", "drain", drained])).await??;
+    expect(&teams.a, "service wait web --within 1m", 0, &["1 of 1 ready"]).await?;
+    teams.stop().await
 }
 
 /// Waits until no instance is on this host. Returns the minimum of ready instances during the move.
