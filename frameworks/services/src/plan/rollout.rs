@@ -28,7 +28,7 @@ use super::Millis;
 use super::min_ready::MinReady;
 use super::suspect_agent::SuspectAgent;
 
-/// How long the old instances have to notice a problem that has cost a canary its readiness.
+/// The time that the old instances have to notice a problem that has cost a canary its readiness.
 const COMPARISON_DELAY: Millis = 15_000;
 
 /// An automatic return to the last stable specification.

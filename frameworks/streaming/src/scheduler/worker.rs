@@ -312,7 +312,42 @@ fn rejection_error(response: &Answer) -> AskError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::assignment::CommitEntry;
     use crate::scheduler::JobDefinition;
+
+    #[test]
+    fn only_a_pinned_image_may_come_from_the_cache() {
+        let config = Config::new("127.0.0.1:5050".parse().unwrap());
+        let assignment = Assignment {
+            job: "a".to_owned(),
+            attempt: 1,
+            index: 0,
+            peers: Vec::new(),
+            token: String::new(),
+            program: Program::Own,
+            epoch_ms: 1_000,
+            store: config.store.clone(),
+            masters: String::new(),
+            namespace: config.namespace(),
+            begin: CommitEntry::default(),
+            version: 1,
+            tuning: Tuning::default(),
+        };
+        let placement = Placement {
+            offer_ids: Vec::new(),
+            agent_id: "agent".into(),
+            hostname: "host".to_owned(),
+            resources: Vec::new(),
+            ports: Vec::new(),
+        };
+        let cached = |image: &str| {
+            let job = JobDefinition::from_yaml(&format!("{{name: a, sql: x, image: '{image}'}}")).unwrap();
+            let task = task(&job.spec, &job.options, &config, &assignment, "a.0").at(&placement);
+            task.container.unwrap().mesos.unwrap().image.unwrap().cached
+        };
+        assert_eq!(cached("worker:latest"), Some(false));
+        assert_eq!(cached(&format!("worker@sha256:{}", "0".repeat(64))), Some(true));
+    }
 
     #[test]
     fn the_standalone_worker_needs_no_subcommand() {

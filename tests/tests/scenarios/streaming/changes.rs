@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use anyhow::{Context as _, ensure};
+use proffer_tests::cluster::reserved_address;
 use proffer_tests::{Cluster, bench, require_isolation};
 use serde_json::Value;
 
@@ -51,6 +52,11 @@ async fn an_update_starts_no_copy_and_names_what_it_resets() -> anyhow::Result<(
     .await?;
     ensure!(created.contains("there was no job `billing`"), "{created}");
     assert_eq!(column(&jobs.directory.join("out"), "n")?, [1]);
+
+    // Without a scheduler, only the plan that promises no verdict succeeds.
+    let unanswered = format!("plan {file} --control {}", reserved_address()?);
+    ensure!(stream(&jobs, 0, &unanswered).await?.contains("was not compared"));
+    stream(&jobs, 3, &format!("{unanswered} --detailed-exitcode")).await?;
 
     let copy = script(&jobs, "billing_v2", &COPY.replace("/out", "/out/"))?;
     stream(&jobs, 9, &format!("plan {copy} --detailed-exitcode")).await?;

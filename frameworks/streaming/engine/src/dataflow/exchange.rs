@@ -92,3 +92,28 @@ impl Distributor<BatchMessage> for HashExchange {
 
     fn flush<T: Clone, P: Push<Message<T, BatchMessage>>>(&mut self, _: &Stamp<T>, _: &mut [P]) {}
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::types::Int64Type;
+    use arrow_array::{ArrayRef, Int64Array, ListArray};
+
+    use super::*;
+
+    #[test]
+    fn a_key_with_an_array_is_routed_by_its_other_columns() {
+        let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(0..100));
+        let lists = (0..100).map(|number| Some([Some(number)]));
+        let lists: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Int64Type, _, _>(lists));
+        let batch = RecordBatch::try_from_iter([("number", numbers), ("list", lists)]).unwrap();
+        let rows_by_worker = |key: Vec<usize>| {
+            let mut exchange = HashExchange::new(key, 0, 3, Rc::new(Credit::new(1)));
+            exchange.assign_rows(&batch);
+            exchange.rows
+        };
+        assert_eq!(rows_by_worker(vec![0, 1]), rows_by_worker(vec![0]));
+        assert!(rows_by_worker(vec![1]).iter().any(|rows| rows.len() == 100));
+    }
+}
