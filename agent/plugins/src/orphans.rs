@@ -1,12 +1,13 @@
 //! Cleanup of plugin processes that have outlived their agent.
 
 use std::collections::HashSet;
+use std::fmt::Display;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group};
 
 /// How long to wait for killed plugin processes to exit.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,8 +38,18 @@ fn groups(marker: &str, value: &Path) -> HashSet<Pid> {
         let variables = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         variables.split(|byte| *byte == 0).any(|entry| entry == variable)
     };
-    let groups = pids
-        .filter(is_marked)
-        .filter_map(|pid| getpgid(Pid::from_raw(pid)).ok());
-    groups.filter(|group| *group != getpgrp()).collect()
+    let own_group = process_group("self");
+    let groups = pids.filter(is_marked).filter_map(process_group);
+    groups.filter(|group| Some(*group) != own_group).collect()
+}
+
+/// Returns `None` if the process has exited, or its group is outside this PID namespace. The kernel reports such a
+/// group as 0, for which `getpgid` and `getpgrp` of rustix have undefined behaviour.
+fn process_group(process: impl Display) -> Option<Pid> {
+    let stat = std::fs::read(format!("/proc/{process}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    // The name is followed by the state, the parent and the group, which is -1 while the process is being removed.
+    let (_, fields) = stat.rsplit_once(')')?;
+    let group: i32 = fields.split_whitespace().nth(2)?.parse().ok()?;
+    Pid::from_raw(group.max(0))
 }

@@ -257,6 +257,50 @@ async fn a_restarted_agent_finishes_the_cleanup_and_survives_a_broken_module() -
     Ok(())
 }
 
+/// An agent that `unshare` or `nsenter` has started cannot see its own process group.
+#[test]
+fn orphans_are_killed_from_a_process_group_outside_the_pid_namespace() -> anyhow::Result<()> {
+    use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+    use std::process::Command;
+
+    if std::process::id() == 1 {
+        let mut orphan = Command::new("sh")
+            .args(["-c", "echo; read line"])
+            .env("ORPHAN_OF", "/agent")
+            .process_group(0)
+            .stdin(std::process::Stdio::piped())
+            .stdout(std::process::Stdio::piped())
+            .spawn()?;
+        std::io::Read::read_exact(orphan.stdout.as_mut().expect("a pipe"), &mut [0])?;
+        proffer_plugins::kill_orphans("ORPHAN_OF", Path::new("/agent"));
+        assert_eq!(orphan.wait()?.signal(), Some(9));
+        return Ok(());
+    }
+
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--fork", "--mount-proc"]);
+        command
+    };
+    if !unshare()
+        .arg("true")
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
+        proffer_skip::skip!("cannot create a PID namespace");
+        return Ok(());
+    }
+    let output = unshare()
+        .arg(std::env::current_exe()?)
+        .arg("orphans_are_killed_from_a_process_group")
+        .output()?;
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"),
+        "{output:?}"
+    );
+    Ok(())
+}
+
 #[tokio::test]
 async fn the_example_pins_tasks_to_exclusive_cores() -> anyhow::Result<()> {
     let program = include_str!("../../../examples/modules/exclusive-cores");
