@@ -213,7 +213,7 @@ pub(crate) fn kill_tasks(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agent
     let tasks: Vec<&Task> = tasks.filter(|task| !task.state().is_terminal()).collect();
 
     let may_wait = !is_overdue && step.now.since(started_at) < HEAD_START_MAX;
-    if may_wait && tasks.iter().copied().any(awaits_replacement) {
+    if may_wait && tasks.iter().copied().any(moves_first) {
         let next_check = step.now.plus(HEAD_START_CHECK_INTERVAL);
         let next_check = deadline.map_or(next_check, |deadline| deadline.min(next_check));
         cluster.timers.set(Timer::DrainDeadline(slot), next_check);
@@ -244,8 +244,8 @@ pub(crate) fn kill_tasks(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agent
     }
 }
 
-fn awaits_replacement(task: &Task) -> bool {
-    task.pending_kill.is_none() && has_flag(task, ORDERED_DRAIN_LABEL) && has_flag(task, STATELESS_LABEL)
+fn moves_first(task: &Task) -> bool {
+    has_flag(task, ORDERED_DRAIN_LABEL) && has_flag(task, STATELESS_LABEL)
 }
 
 fn has_flag(task: &Task, key: &str) -> bool {

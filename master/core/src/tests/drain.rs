@@ -46,6 +46,9 @@ fn other_tasks_are_killed_once_the_stateless_ones_have_moved() {
            answer accepted
            a1 <- kill f1/stateless
          > 500ms tick
+         > 600ms a1 updates f1/stateless KILLED #1
+           f1 <- update stateless KILLED on a1 #1
+         > 750ms tick
            a1 <- kill f1/t2 to drain"
     ));
 }

@@ -107,6 +107,11 @@ async fn a_drained_batch_task_does_not_take_the_room_for_a_service() -> anyhow::
     admin.succeed(&["agents", "reactivate", other]).await?;
 
     tokio::time::timeout(DEADLINE, admin.succeed(&["agents", "drain", drained])).await??;
+    assert_eq!(teams.a.json(&["service", "ls"]).await?[0]["ready"], "1");
+
+    // A surge instance serves until there is room for the original index too.
+    expect(&teams.b, "job cancel drained", 0, &[]).await?;
+    expect(&teams.b, "job cancel stays", 0, &[]).await?;
     expect(&teams.a, "service wait web --within 1m", 0, &["1 of 1 ready"]).await?;
     teams.stop().await
 }
