@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::Failpoint;
+use crate::{Failpoint, platform};
 
 static REGISTRY: OnceLock<Registry> = OnceLock::new();
 
@@ -67,11 +67,7 @@ pub(crate) fn reach(failpoint: Failpoint) -> io::Result<()> {
         None => Ok(()),
         Some(Action::Kill) => {
             log(&format!("the process ends at {}", failpoint.0));
-            let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
-            // SIGKILL cannot be handled, so this thread must never continue.
-            loop {
-                std::thread::park();
-            }
+            platform::kill_own_process()
         }
         Some(Action::Error(number)) => {
             log(&format!("error {number} at {}", failpoint.0));

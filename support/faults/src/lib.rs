@@ -8,6 +8,7 @@
 //! and runs destructors. It reads the environment itself. It also depends on `rand`.
 
 pub mod armed;
+mod platform;
 
 const ENABLED: bool = cfg!(debug_assertions);
 
