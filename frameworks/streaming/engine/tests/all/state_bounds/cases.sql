@@ -107,7 +107,7 @@ SELECT a.id, v.id AS version FROM a LEFT JOIN versions FOR SYSTEM_TIME AS OF a.t
 SELECT a.id, v.id AS version FROM a JOIN upserts FOR SYSTEM_TIME AS OF a.ts AS v ON a.k = v.k
 -- bounded: the cache of a lookup table
 CREATE TABLE remote (id BIGINT PRIMARY KEY, name VARCHAR)
-WITH (connector = 'http', lookup = 'true', url = '{url}/{id}', cache_ttl_ms = 3600000, cache_rows = 10);
+WITH (connector = 'http', lookup = 'true', url = '{url}/{id}', cache_ttl_ms = 3600000, cache_rows = 10, concurrency = 1);
 SELECT few.id, remote.name FROM (SELECT id, k FROM a WHERE id % 20 = 0) AS few LEFT JOIN remote ON few.k = remote.id
 
 -- bounded: subqueries with a TTL: EXISTS
