@@ -52,6 +52,12 @@ async fn each_row_is_seen_once_with_three_brokers_and_a_long_outage() -> anyhow:
     world.end_in_every_way().await
 }
 
+/// Returns true if the workers run, or have started and report why they wait.
+fn has_started_workers(job: &JobStatus) -> bool {
+    let reports_trouble = job.report.as_ref().is_some_and(|report| !report.troubles.is_empty());
+    job.phase == JobPhase::Running || (job.phase == JobPhase::Starting && reports_trouble)
+}
+
 /// The job copies the topic `in` to `copies`. It also writes numbers to `ticks`, so that transactions are open at every fault.
 struct World {
     kafka: Kafka,
@@ -149,8 +155,8 @@ impl World {
         let began = Instant::now();
         // The workers may be between two attempts.
         while began.elapsed() < Duration::from_secs(120) {
-            let job = self.streams.running_after(JOB, 0).await?;
-            let task = &job.attempt.context("a running job has an attempt")?.workers[1].task_id;
+            let job = self.streams.until(JOB, "its workers", has_started_workers).await?;
+            let task = &job.attempt.context("a job with workers has an attempt")?.workers[1].task_id;
             let pid = self.streams.workers(JOB).await?.remove(task);
             if pid
                 .and_then(|pid| Pid::from_raw(pid as i32))
@@ -183,7 +189,8 @@ impl World {
         };
         self.streams.until(JOB, "a trouble", |job| names_kafka(job, "")).await?;
         tokio::time::sleep_until((began + duration / 2).into()).await;
-        let before = self.streams.running_after(JOB, 0).await?.restarts;
+        // If a record was in flight, its delivery timeout has restarted the job, whose new workers wait for Kafka.
+        let before = self.streams.job(JOB).await?.restarts;
         self.kill_worker(Signal::KILL).await?;
         let waits = |job: &JobStatus| {
             job.phase == JobPhase::Starting && job.restarts > before && names_kafka(job, "failed to connect to")
