@@ -10,6 +10,9 @@
 //!
 //! An agent's layout is the list of its reservations and volumes.
 //!
+//! A restore kills no task, so it cancels the drains and the started maintenance in the backup. They may have ended long
+//! ago. The agents stay deactivated, and the machines stay scheduled.
+//!
 //! A restore leaves a [`Mark`] in the framework state, from which schedulers learn that their state may be outdated.
 
 pub(crate) mod daily;
@@ -23,6 +26,7 @@ use proffer_proto::backup_file;
 use proffer_proto::internal::registry::{Layout, Member, Registry, StateEntry};
 use proffer_proto::internal::restore::{self, Mark};
 use proffer_proto::masters::BackupHead;
+use proffer_proto::v1::{AgentInfo, MachineId};
 use proffer_units::unix_time;
 
 use crate::driver::{self, RegistryBackup};
@@ -143,6 +147,18 @@ impl Backup {
         Ok(Self { head, registry })
     }
 
+    /// Returns the agents that are draining or drained. A restore leaves them deactivated.
+    pub fn agents_with_drain(&self) -> impl Iterator<Item = &AgentInfo> {
+        let agents = self.registry.agents.iter();
+        let agents = agents.filter(|agent| agent.standing.is_some_and(|standing| standing.drain.is_some()));
+        agents.map(|agent| &agent.info)
+    }
+
+    /// Returns the machines that are down for maintenance. A restore leaves them scheduled.
+    pub fn down_machines(&self) -> impl Iterator<Item = &MachineId> {
+        self.registry.maintenance.iter().flat_map(|plan| &plan.down)
+    }
+
     /// Creates a work directory for the only master of the restored cluster. All previous masters are rejected from
     /// then on.
     ///
@@ -216,6 +232,12 @@ fn reset_for_restore(registry: &mut Registry) {
         layout.version = restored_version(layout.version);
         // The agent remembers only its latest starts, and the one in the backup may be older.
         agent.start = None;
+        if let Some(standing) = &mut agent.standing {
+            standing.drain = None;
+        }
+    }
+    if let Some(plan) = &mut registry.maintenance {
+        plan.down.clear();
     }
     for framework in &mut registry.frameworks {
         // The framework may have reconnected after the backup, so its failover timeout restarts.

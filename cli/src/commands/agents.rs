@@ -207,6 +207,10 @@ async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient
                 eprintln!("agent {id} is drained");
                 return Ok(());
             }
+            Some(None) if registered(&agents, id).is_some_and(|agent| agent.deactivated()) => {
+                let text = format!("the drain of agent {id} was cancelled, for example by a restore of the masters");
+                return Err(Failure::rejected(text));
+            }
             Some(None) => return Err(Failure::rejected(interrupted("was reactivated"))),
             None if unreachable(&agents).any(|info| info.id.as_ref() == Some(id)) => {
                 return Err(Failure::failed(interrupted("became unreachable")));

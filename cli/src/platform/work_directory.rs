@@ -73,6 +73,7 @@ pub(crate) fn create_from(backup: Backup, directory: &Path) -> Result<(), Failur
     // The master often runs as another user than this command. So the restored files get the owner of the directory, or
     // of its nearest existing parent.
     let owner = directory.ancestors().find_map(|path| path.metadata().ok());
+    let cancellations = describe_cancellations(&backup);
     backup.restore(directory, "", version::full()).map_err(failed)?;
     let owner = owner.filter(|_| rustix::process::geteuid().is_root());
     protect_work_directory(directory, owner.as_ref()).map_err(|error| {
@@ -80,7 +81,29 @@ pub(crate) fn create_from(backup: Backup, directory: &Path) -> Result<(), Failur
         Failure::failed(text)
     })?;
     eprintln!("credentials that were revoked after the backup are valid again: revoke them once more");
+    for text in cancellations {
+        eprintln!("{}", proffer_pages::text::plain(&text));
+    }
     Ok(())
+}
+
+/// Describes each drain and each started maintenance that the restore cancels.
+fn describe_cancellations(backup: &Backup) -> Vec<String> {
+    let drains = backup.agents_with_drain().filter_map(|agent| {
+        let (id, host) = (agent.id.as_ref()?, &agent.hostname);
+        Some(format!(
+            "the agent on {host} had a drain in the backup, and is now only deactivated: \
+             run `proffer agents reactivate {id}`, or repeat the drain"
+        ))
+    });
+    let machines = backup.down_machines().map(|machine| {
+        let name = machine.hostname.as_deref().unwrap_or(machine.ip());
+        format!(
+            "the machine {name} was down for maintenance in the backup, and is now only scheduled: \
+             run `proffer maintenance unschedule {name}`, or start the maintenance again"
+        )
+    });
+    drains.chain(machines).collect()
 }
 
 /// Resolves the directory that a master will use for an absolute path, which need not exist.

@@ -1,5 +1,6 @@
 //! The procedures of `docs/reference/cluster/backup.md`: restore from a backup, and recover from a single surviving master.
 
+mod drains;
 mod lost_schedulers;
 
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,11 +13,11 @@ use proffer_tests::{Cluster, DEADLINE, require_isolation, scheduler};
 use crate::masters::command;
 use crate::{proffer, shell, succeed, until};
 
-/// Replaces a master's work directory with one restored from a backup.
-async fn restore(work: &Path, backup: &str) -> anyhow::Result<()> {
+/// Replaces a master's work directory with one restored from a backup. Returns the command's messages.
+async fn restore(work: &Path, backup: &str) -> anyhow::Result<String> {
     let old = work.with_extension("old");
     std::fs::rename(work, &old)?;
-    succeed(
+    let (_, messages) = succeed(
         "",
         &["masters", "restore", backup, "--work-dir", &work.display().to_string()],
     )
@@ -27,7 +28,7 @@ async fn restore(work: &Path, backup: &str) -> anyhow::Result<()> {
     }
     // Backups never contain the key.
     std::fs::copy(old.join("cluster.key"), work.join("cluster.key"))?;
-    Ok(())
+    Ok(messages)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
