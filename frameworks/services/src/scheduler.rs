@@ -80,6 +80,7 @@ use change::desired_service;
 use check_output::CheckOutputs;
 pub(crate) use errors::unknown_service;
 pub(crate) use load_sampling::sample_load;
+pub(crate) use maintenance::DRAIN_LEAD;
 use maintenance::InverseOffers;
 pub(crate) use requests::Requests;
 pub(crate) use secret_changes::poll_secrets;

@@ -2,11 +2,13 @@
 //! while its agent is unresponsive.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use proffer_proto::Rejection;
 use proffer_proto::lifecycle::INSTANCE_LABEL;
 use proffer_proto::v1::Resource;
 use proffer_proto::v1::master::response::get_agents::Agent;
+use proffer_sdk::RequestOptions;
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::unschedulable::Obstacle;
 use proffer_sdk::wait_reason::{WaitCause, WaitingTasks, free_offer};
@@ -20,7 +22,7 @@ use crate::placement::{
 };
 use crate::plan::Millis;
 use crate::plan::rollout::UpdateBounds;
-use crate::scheduler::shape;
+use crate::scheduler::{DRAIN_LEAD, shape};
 use crate::spec::{Constraint, ServiceSpec, Strategy};
 
 /// Returns the reason for each instance that is not ready, by index.
@@ -78,7 +80,7 @@ pub fn pending_reasons<'a>(
 }
 
 /// Names the setting with which an update needs no spare room, as a suffix for a message. There is none if the new
-/// version could not run where the old one does.
+/// version could not run where the old one does, or if an old instance's agent is not offered, as during a drain.
 fn in_place_remedy(status: &ServiceStatus, cluster: &Cluster) -> Option<String> {
     let spec = &status.spec;
     let needed = shape(spec).scalars;
@@ -94,8 +96,12 @@ fn in_place_remedy(status: &ServiceStatus, cluster: &Cluster) -> Option<String> 
         .instances
         .iter()
         .filter(|instance| instance.version != Some(status.instance_version));
-    old.filter_map(|instance| agents.get(instance.agent_id.as_deref()?).copied())
-        .find(could_run_on)?;
+    let old_agents: Vec<&Agent> = old
+        .filter_map(|instance| agents.get(instance.agent_id.as_deref()?).copied())
+        .collect();
+    if !old_agents.iter().all(|agent| agent.active) || !old_agents.iter().any(could_run_on) {
+        return None;
+    }
 
     let remaining = spec.instances.checked_sub(spec.canary_instances().unwrap_or(1))?;
     let strategy = match spec.update.strategy {
@@ -266,7 +272,10 @@ pub(super) fn explain_placement<'a>(
         let violated = violated.map(|(singular, plural)| Obstacle::Rule { singular, plural });
         violated.or_else(|| settings_obstacle(spec, Some(scope.role), &agent.agent_info.attributes))
     };
+    let mut options = RequestOptions::default();
+    options.time_limit = Some(Duration::from_millis(DRAIN_LEAD));
     let tasks = WaitingTasks::new(scope.role, &shape)
+        .request(1, &options)
         .noun("instance")
         .rule(rule)
         .port_user(|agent, port| port_owner(catalogue, agent, port))
@@ -356,7 +365,7 @@ fn port_owner(catalogue: &Catalogue, agent: &Agent, port: u16) -> Option<String>
 
 #[cfg(test)]
 mod tests {
-    use proffer_proto::v1::{AgentInfo, Attribute, value};
+    use proffer_proto::v1::{AgentInfo, Attribute, MachineId, maintenance, value};
     use proffer_sdk::testing;
 
     use super::*;
@@ -546,6 +555,34 @@ mod tests {
         let reasons = pending_reasons(&catalogue.services["web"], &catalogue, &cluster, "*", 5_000);
         assert!(reasons[&0].ends_with("will be offered"), "{reasons:?}");
         assert!(reasons[&1].ends_with("UNIQUE allows"), "{reasons:?}");
+    }
+
+    #[test]
+    fn an_agent_with_imminent_maintenance_is_not_promised() {
+        let mut cluster = Cluster::from(vec![agent("a0", 4.0, "r1")]);
+        for (minutes, expected) in [(5, "is scheduled for maintenance"), (50, "will be offered")] {
+            let mut window = maintenance::Window::default();
+            window.unavailability.start.nanoseconds = minutes * 60_000_000_000;
+            window.machine_ids.push(MachineId {
+                hostname: Some("a0.test".to_owned()),
+                ip: None,
+            });
+            cluster.snapshot.maintenance.windows = vec![window];
+            let spec = ServiceSpec::command("web", "x");
+            let reason = explain_placement(&spec, &Catalogue::default(), &cluster, "*", false, &[]);
+            assert!(reason.ends_with(expected), "{reason}");
+        }
+    }
+
+    #[test]
+    fn an_update_in_place_is_not_suggested_while_an_old_instance_is_drained() {
+        let mut status = web(&[true, true]).services["web"].clone();
+        (status.spec.instances, status.instance_version) = (2, 2);
+        let mut cluster = cluster();
+        let remedy = in_place_remedy(&status, &cluster).unwrap();
+        assert!(remedy.contains("update.minimum_healthy=0.5"), "{remedy}");
+        cluster.snapshot.agents[1].active = false;
+        assert_eq!(in_place_remedy(&status, &cluster), None);
     }
 
     #[test]

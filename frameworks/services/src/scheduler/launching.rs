@@ -12,6 +12,7 @@ use proffer_proto::v1::{Filters, Offer};
 use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Offers};
 
+use super::maintenance::Preference;
 use super::restores::LaunchLabel;
 use super::stable_placement::{PlacementWait, Preparation};
 use super::surplus_reservations::Surplus;
@@ -111,7 +112,7 @@ impl Services {
             |offer: &Offer| self.is_preferred(offer) && !offer.resources.iter().any(reservation::is_dedicated);
         let has_identities = self.plan.volume_sets().all().next().is_some() || self.awaiting_room().next().is_some();
         if !has_identities && self.missing_in(role, /* stable */ true).next().is_none() && offers.iter().all(is_plain) {
-            return self.place_stateless(role, offers, decisions, /* last_resort */ false);
+            return self.place_stateless(role, offers, decisions, Preference::Preferred);
         }
         let (vacancies, mut ordinary): (Vec<Offer>, Vec<Offer>) = offers.iter().cloned().partition(|offer| {
             let service = offered_request(offer).and_then(|id| self.plan.services().get(id));
@@ -122,16 +123,15 @@ impl Services {
             offer.attributes.retain(|attribute| attribute.name != REQUEST);
         }
         let unused = self.place_stable(role, framework_id, &ordinary, decisions);
-        let remaining = unused.undedicated(&vacancies);
-        let (preferred, avoided): (Vec<Offer>, Vec<Offer>) = remaining.partition(|offer| self.is_preferred(offer));
-        self.place_stateless(role, &preferred, decisions, /* last_resort */ false);
-        self.place_stateless(role, &avoided, decisions, /* last_resort */ true);
+        let mut remaining: Vec<Offer> = unused.undedicated(&vacancies).collect();
+        for preference in [Preference::Preferred, Preference::Fallback, Preference::LastResort] {
+            let offers = remaining.extract_if(.., |offer| self.preference(offer) == preference);
+            self.place_stateless(role, &offers.collect::<Vec<_>>(), decisions, preference);
+        }
     }
 
-    /// Places instances without persistent volumes. `last_resort` is true if the offers come from agents with upcoming
-    /// maintenance or agents that were recently unresponsive. Such offers are used only to reach the desired number of
-    /// instances.
-    fn place_stateless(&self, role: &str, offers: &[Offer], decisions: &mut OfferDecisions, last_resort: bool) {
+    /// Places instances without persistent volumes on offers that all have this preference.
+    fn place_stateless(&self, role: &str, offers: &[Offer], decisions: &mut OfferDecisions, preference: Preference) {
         if offers.is_empty() {
             return;
         }
@@ -147,14 +147,16 @@ impl Services {
             decisions.add(placements.len(), self.build_instances(service, placements));
         }
         for (service, mut indices) in others {
-            // The plan does not have the launches on the preferred agents yet.
+            // The plan does not have the launches on the better agents yet.
             let mut earlier: Vec<&Launch> = Vec::new();
-            if last_resort {
+            if preference != Preference::Preferred {
                 let launches = decisions.placed.iter().map(|placed| &placed.launch);
                 earlier.extend(launches.filter(|launch| launch.instance.service == service.spec.id));
                 let placed: HashSet<u32> = earlier.iter().map(|launch| launch.instance.index).collect();
                 indices.retain(|index| !placed.contains(index));
-                let live_count = service.alive() as usize + placed.len();
+            }
+            if preference == Preference::LastResort {
+                let live_count = service.alive() as usize + earlier.len();
                 indices.truncate((service.desired() as usize).saturating_sub(live_count));
             }
             let shape = task::shape(&service.spec);

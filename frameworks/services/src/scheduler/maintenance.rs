@@ -21,10 +21,21 @@ use crate::catalogue::Catalogue;
 use crate::plan::{Input, InstanceId, Millis};
 
 /// The lead time before maintenance at which instances begin to move.
-const DRAIN_LEAD: Millis = 10 * 60_000;
+pub(crate) const DRAIN_LEAD: Millis = 10 * 60_000;
 
 /// The lead time before maintenance from which new instances prefer other agents.
 const AVOID_LEAD: Millis = 60 * 60_000;
+
+/// The order in which agents are used for instances without persistent volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Preference {
+    Preferred,
+    /// The agent's maintenance begins within [`AVOID_LEAD`].
+    Fallback,
+    /// Instances have to leave the agent already, or it was recently unresponsive. It is used only to reach the desired
+    /// number of instances, so a replacement for a running instance never starts there.
+    LastResort,
+}
 
 /// The unanswered inverse offers, by agent.
 pub(super) type InverseOffers = HashMap<String, Vec<OfferId>>;
@@ -95,8 +106,18 @@ impl Services {
 
     /// Returns true if the agent has no upcoming maintenance and was not recently unresponsive.
     pub(super) fn is_preferred(&self, offer: &Offer) -> bool {
+        self.preference(offer) == Preference::Preferred
+    }
+
+    pub(super) fn preference(&self, offer: &Offer) -> Preference {
         let now = self.clock.now();
-        is_available_for(offer, now, AVOID_LEAD) && !self.plan.is_suspect(now, &offer.agent_id.value)
+        if !is_available_for(offer, now, DRAIN_LEAD) || self.plan.is_suspect(now, &offer.agent_id.value) {
+            Preference::LastResort
+        } else if !is_available_for(offer, now, AVOID_LEAD) {
+            Preference::Fallback
+        } else {
+            Preference::Preferred
+        }
     }
 }
 

@@ -616,6 +616,36 @@ async fn an_agent_with_later_maintenance_is_still_used() {
 }
 
 #[tokio::test]
+async fn a_replacement_starts_on_an_agent_whose_maintenance_is_not_imminent() {
+    let mut bench = Bench::start().await;
+    bench.put(web(1)).await;
+    let old = bench.launch_on(vec![big("o1", "a1")]).await.remove(0);
+    bench.says(&old, TaskState::TaskRunning);
+    bench.running("web", 1).await;
+    let mut changed = web(1);
+    changed.env.insert("VERSION".to_owned(), "2".to_owned());
+    bench.put(changed).await;
+    let with_maintenance_in = |minutes: u64, offer: Offer| {
+        let begins = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(60 * minutes);
+        let nanoseconds = i64::try_from(begins.as_nanos()).unwrap();
+        Offer {
+            unavailability: Some(Unavailability {
+                start: TimeInfo { nanoseconds },
+                duration: None,
+            }),
+            ..offer
+        }
+    };
+    let offers = vec![
+        with_maintenance_in(5, big("o2", "a2")),
+        with_maintenance_in(50, big("o3", "a3")),
+    ];
+    let new = bench.launch_on(offers).await.remove(0);
+    assert_eq!(new.agent_id.value, "a3");
+    assert!(bench.master.calls_so_far(call::Type::Kill).is_empty());
+}
+
+#[tokio::test]
 async fn a_constraint_spans_preferred_and_last_resort_agents() {
     let mut bench = Bench::start().await;
     let mut spec = web(2);
