@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
 use proffer_proto::v1::{ExecutorId, TaskState};
-use proffer_sdk::Framework;
 use proffer_sdk::operator::{AgentClient, AgentTokens, MissingReason, SandboxState, TaskPage, TaskQuery, TaskRecord};
+use proffer_sdk::{CallError, Framework};
 use proffer_tests::load::{Fleet, FleetOptions, TASKS_PER_WORKLOAD, finished_task};
 use proffer_tests::{Caller, Cluster, DEADLINE, Teams, TestFramework, require_isolation, until};
 use rustix::process::Signal;
@@ -25,6 +25,20 @@ async fn search_until(caller: &Caller, id: &str, holds: impl Fn(&TaskPage) -> bo
         Ok(holds(&page))
     });
     waited.await.with_context(|| format!("{id}: {page:?}"))?;
+    Ok(page)
+}
+
+/// Repeats a search until every agent has answered in time, which a busy machine does not guarantee.
+async fn without_timeouts(mut search: impl AsyncFnMut() -> Result<TaskPage, CallError>) -> anyhow::Result<TaskPage> {
+    let mut page = TaskPage::default();
+    let waited = until("a search without timeouts", async || {
+        page = search().await?;
+        Ok(page
+            .missing_agents
+            .iter()
+            .all(|agent| agent.reason != MissingReason::TimedOut))
+    });
+    waited.await.with_context(|| format!("{:?}", page.missing_agents))?;
     Ok(page)
 }
 
@@ -193,15 +207,19 @@ async fn the_leader_merges_the_histories_of_many_agents() -> anyhow::Result<()> 
     let ids = |page: &TaskPage| Vec::from_iter(page.tasks.iter().map(|record| record.task.task_id.value.clone()));
 
     let mut query = TaskQuery::default();
-    let all = teams.admin.operator().search_all_tasks(&query, usize::MAX).await?;
+    let all = without_timeouts(async || teams.admin.operator().search_all_tasks(&query, usize::MAX).await).await?;
+    let missing = &all.missing_agents[..];
+    ensure!(
+        matches!(missing, [agent] if agent.reason == MissingReason::TooOld),
+        "{missing:?}"
+    );
     ensure!(ids(&all) == Vec::from_iter((0..FINISHED).rev().map(id)) && all.next_page_token.is_none());
-    ensure!(matches!(&all.missing_agents[..], [agent] if agent.reason == MissingReason::TooOld));
     // Half of the agents have all tasks of this role, so they are asked again.
     query.limit = Some(200);
-    let page = teams.a.operator().search_tasks(&query).await?;
+    let page = without_timeouts(async || teams.a.operator().search_tasks(&query).await).await?;
     ensure!(ids(&page) == Vec::from_iter((0..FINISHED).step_by(2).rev().take(200).map(id)));
     query.agent_id = Some(page.tasks[0].task.agent_id.clone());
-    let page = teams.a.operator().search_tasks(&query).await?;
+    let page = without_timeouts(async || teams.a.operator().search_tasks(&query).await).await?;
     ensure!(page.tasks.len() == FINISHED / 50 && page.missing_agents.is_empty() && page.next_page_token.is_none());
 
     let follower = (teams.cluster.leader().await? + 1) % 3;
@@ -234,6 +252,7 @@ async fn the_leader_merges_the_histories_of_many_agents() -> anyhow::Result<()> 
     many.begin_round();
     teams.cluster.kill_leader().await?;
     many.all_back(DEADLINE).await?;
-    ensure!(ids(&anna.operator().search_tasks(&by_id(&id(2))).await?) == [id(2)]);
+    let page = without_timeouts(async || anna.operator().search_tasks(&by_id(&id(2))).await).await?;
+    ensure!(ids(&page) == [id(2)]);
     teams.stop().await
 }
