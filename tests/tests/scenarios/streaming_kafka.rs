@@ -151,18 +151,25 @@ impl World {
         Ok(())
     }
 
+    /// Kills a worker of the running job.
     async fn kill_worker(&mut self, signal: Signal) -> anyhow::Result<()> {
+        let is_running = |job: &JobStatus| job.phase == JobPhase::Running;
+        self.kill_worker_when(is_running, signal).await.map(drop)
+    }
+
+    /// Kills a worker once the job meets the condition. Returns the number of restarts before the kill.
+    async fn kill_worker_when(&mut self, condition: fn(&JobStatus) -> bool, signal: Signal) -> anyhow::Result<u64> {
         let began = Instant::now();
         // The workers may be between two attempts.
         while began.elapsed() < Duration::from_secs(120) {
-            let job = self.streams.until(JOB, "its workers", has_started_workers).await?;
+            let job = self.streams.until(JOB, "its workers", condition).await?;
             let task = &job.attempt.context("a job with workers has an attempt")?.workers[1].task_id;
             let pid = self.streams.workers(JOB).await?.remove(task);
             if pid
                 .and_then(|pid| Pid::from_raw(pid as i32))
                 .is_some_and(|pid| kill_process(pid, signal).is_ok())
             {
-                return Ok(());
+                return Ok(job.restarts);
             }
         }
         anyhow::bail!("no worker runs")
@@ -190,8 +197,7 @@ impl World {
         self.streams.until(JOB, "a trouble", |job| names_kafka(job, "")).await?;
         tokio::time::sleep_until((began + duration / 2).into()).await;
         // If a record was in flight, its delivery timeout has restarted the job, whose new workers wait for Kafka.
-        let before = self.streams.job(JOB).await?.restarts;
-        self.kill_worker(Signal::KILL).await?;
+        let before = self.kill_worker_when(has_started_workers, Signal::KILL).await?;
         let waits = |job: &JobStatus| {
             job.phase == JobPhase::Starting && job.restarts > before && names_kafka(job, "failed to connect to")
         };
