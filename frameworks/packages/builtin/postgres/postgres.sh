@@ -76,9 +76,21 @@ standby_state() {
         where not pg_is_in_recovery() and rtrim(pg_read_file('lineage'), E'\n') = '$(<data/postgres/lineage)'" 2>/dev/null
 }
 
+# A slot in use cannot be dropped, and a running standby may reconnect at once. So this repeats both steps, for up to 10 s.
 drop_standby_slots() {
-  "$1" "select pg_terminate_backend(active_pid, 5000) from pg_replication_slots where slot_name like 'proffer_standby_%'" \
-    "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name like 'proffer_standby_%'" >/dev/null
+  local slots="pg_replication_slots where slot_name like 'proffer_standby_%'"
+  "$1" "do \$\$ begin
+          for attempts_left in reverse 1000..0 loop
+            begin
+              perform pg_drop_replication_slot(slot_name) from $slots;
+              return;
+            exception when object_in_use then
+              if attempts_left = 0 then raise; end if;
+              perform pg_terminate_backend(active_pid) from $slots;
+              perform pg_sleep(0.01);
+            end;
+          end loop;
+        end \$\$" >/dev/null
 }
 
 init() {
