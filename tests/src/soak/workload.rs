@@ -23,6 +23,8 @@ pub(super) const PARENT_ROLE: &str = "soak";
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of short tasks of a framework or a batch job.
 const TASKS: u64 = 2;
+/// Each command lists the frameworks, which the master does at low priority. On busy cores that exceeds the default.
+const TIMEOUT: &str = "--timeout=50s";
 const SCRIPT: &str = "
     CREATE SOURCE bids (auction BIGINT) WITH (connector = 'generator', kind = 'bids', rows = 100);
     CREATE SINK counts WITH (connector = 'blackhole') AS SELECT auction, COUNT(*) AS bids FROM bids GROUP BY auction;";
@@ -125,18 +127,22 @@ impl Shared {
             Kind::Framework => self.framework(&name, round.is_multiple_of(2)).await,
             Kind::BatchJob => {
                 let array = format!("--array=1-{TASKS}");
-                let run = ["job", "run", "--name", &name, &array, "--wait", "--", "echo", "done"];
+                let run = [
+                    "job", "run", TIMEOUT, "--name", &name, &array, "--wait", "--", "echo", "done",
+                ];
                 self.user.succeed(&run).await.map(|_| TASKS)
             }
             Kind::Service => {
                 let spec = format!("{{id: {name}, command: exec sleep 600, update: {{min_ready_seconds: 0}}}}");
                 let file = self.write("service.yaml", &spec)?;
-                self.user.succeed(&["service", "run", &file, "--wait=50"]).await?;
-                self.user.succeed(&["service", "stop", &name]).await.map(|_| 1)
+                self.user
+                    .succeed(&["service", "run", &file, "--wait=50", TIMEOUT])
+                    .await?;
+                self.user.succeed(&["service", "stop", &name, TIMEOUT]).await.map(|_| 1)
             }
             Kind::StreamingJob => {
                 let file = self.write("job.sql", SCRIPT)?;
-                let run = ["stream", "run", &file, "--name", &name];
+                let run = ["stream", "run", &file, "--name", &name, TIMEOUT];
                 self.user.succeed(&run).await.map(|_| 1)
             }
         }
