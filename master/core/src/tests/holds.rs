@@ -272,6 +272,33 @@ fn elastic_tasks_leave_until_their_role_has_its_share() {
 }
 
 #[test]
+fn no_elastic_task_leaves_for_a_role_that_gets_its_lent_resources_back() {
+    let reservation: &[&str] = &["a1 registers cpus:2;cpus(web):2"];
+    let guarantee: &[&str] = &["operator quotas web=cpus,2/ force=yes", "a1 registers cpus:4"];
+    for lending in [reservation, guarantee] {
+        let full_cluster = || {
+            let mut script = Script::new(&["f3 subscribes roles=pool can=REVOCABLE_RESOURCES"]);
+            script.run(lending);
+            script.run(&[
+                "f3 accepts o1 o2 launch=elastic1:cpus,1+elastic2:cpus,1+t1:cpus~,2",
+                "f3 suppresses",
+            ]);
+            script
+        };
+        let mut script = full_cluster();
+        let effects = script.run(&["f1 requests cpus,1/id:new", "f1 revives"]) + &script.wait(1);
+        has(effects.clone(), "f3 <- inverse offers");
+        lacks(effects, "must leave");
+
+        // A role that has lent nothing still needs an elastic task to leave.
+        has(
+            full_cluster().run(&["f2 requests cpus,1/id:new", "f2 revives"]),
+            "must leave",
+        );
+    }
+}
+
+#[test]
 fn a_launch_that_waits_for_a_commit_does_not_use_up_later_demand() {
     check(
         "> 0ms level 3

@@ -132,8 +132,9 @@ impl Surplus {
             let timeline = timelines.get(allocation, waiter, *agent, now);
             let mut available = timeline.now.clone();
             available.add(&timeline.freed_by(site.start_by));
-            if site.start_by.is_none() {
-                available.add(&timeline.unknown);
+            match site.start_by {
+                None => available.add(&timeline.unknown),
+                Some(_) => available.add(&timeline.reclaimable(allocation, waiter)),
             }
             let mut needed = committed.get(agent).cloned().unwrap_or_default();
             let mut candidates = timeline.elastic.iter();

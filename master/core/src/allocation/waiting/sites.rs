@@ -184,8 +184,15 @@ impl Search<'_> {
         ends.extend(elastic.map(|(_, notice, amounts)| (self.now.plus(*notice), amounts.clone())));
         ends.sort_by_key(|(end, _)| *end);
         let ends = ends.into_iter().map(|(end, amounts)| (Availability::By(end), amounts));
-        let mut ends = ends.chain([(Availability::Unknown, timeline.unknown.clone())]);
         let (mut availability, mut available) = (Availability::Now, timeline.now.clone());
+        let mut unknown = timeline.unknown.clone();
+        if self.surplus.is_some() {
+            // The waiter's lent resources are reclaimed in any case, so no elastic task has to leave in their place.
+            let reclaimable = timeline.reclaimable(self.allocation, self.waiter);
+            available.add(&reclaimable);
+            unknown.subtract(&reclaimable);
+        }
+        let mut ends = ends.chain([(Availability::Unknown, unknown)]);
         let previous = self.previous.and_then(|hold| hold.sites.get(&agent));
         let kept = previous
             .filter(|site| site.has_progress)

@@ -25,6 +25,10 @@ pub(super) struct Timeline {
     pub(super) unknown: ResourceVector,
     /// The part of `unknown` that is in ordinary offers.
     pub(super) offered: ResourceVector,
+    /// The part of `unknown` that is lent as revocable resources out of reservations.
+    lent_reserved: ResourceVector,
+    /// The part of `unknown` that is lent as revocable resources out of guarantees.
+    lent_plain: ResourceVector,
     /// The launch time, the framework role and the amounts of each task without a time limit.
     unlimited: Vec<(Timestamp, FrameworkRoleSlot, ResourceVector)>,
     /// The amounts that are not used by long-running tasks.
@@ -45,6 +49,8 @@ impl Timeline {
         let mut timeline = Timeline {
             now: allocation.allocator.free(agent).map(&amounts).unwrap_or_default(),
             unknown: amounts(&usage.backing),
+            lent_reserved: amounts(&usage.backing.filter(|entry| !is_plain(entry))),
+            lent_plain: amounts(&usage.backing.filter(is_plain)),
             ..Timeline::default()
         };
         for withheld in usage.withheld.iter().map(|number| &allocation.withheld[number]) {
@@ -103,6 +109,14 @@ impl Timeline {
             .elastic
             .sort_by_key(|(slot, ..)| std::cmp::Reverse(allocation.tasks[*slot].launched_at));
         timeline
+    }
+
+    /// Returns the lent amounts that the waiter gets back by the preemption of revocable tasks.
+    pub(super) fn reclaimable(&self, allocation: &Allocation, waiter: &Waiter) -> ResourceVector {
+        let unused_guarantee = allocation.allocator.entitled(waiter.framework_role);
+        let mut lent = self.lent_plain.elementwise_min(&unused_guarantee);
+        lent.add(&self.lent_reserved);
+        lent.elementwise_min(&self.unknown)
     }
 
     fn remove_earliest(&mut self, mut amounts: ResourceVector) {
