@@ -172,7 +172,14 @@ fn torment(seed: u64, count: u64, transaction_version: i16) -> u32 {
         };
         let plan = plan(&kafka);
         // A broker outage during start-up ends the attempt, like a stop.
-        let _ = local.run(move || plan.graph().unwrap(), &handle);
+        let started = Instant::now();
+        let error = local.run(move || plan.graph().unwrap(), &handle).err();
+        println!(
+            "seed {seed}: attempt {stops} took {:.1?}; {} bids, {} of {all} results; error: {error:?}",
+            started.elapsed(),
+            kafka.committed("bids").len(),
+            kafka.committed("counts").len()
+        );
         ended.store(true, Ordering::Relaxed);
         stop.join().unwrap();
         stops += 1;
@@ -212,7 +219,8 @@ fn each_result_is_seen_once_whatever_is_stopped_and_broken() {
 #[test]
 #[ignore = "run by .ci/run long"]
 fn hundreds_of_stops_lose_and_double_nothing() {
-    let (mut stops, mut seed) = (0, 100);
+    let mut seed = std::env::var("PROFFER_SEED").map_or(100, |seed| seed.parse().unwrap());
+    let mut stops = 0;
     while stops < 300 {
         stops += torment(seed, 20_000, 1 + (seed % 2) as i16);
         seed += 1;
