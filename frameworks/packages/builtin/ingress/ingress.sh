@@ -15,8 +15,12 @@ start() {
     "${render[@]}" 2>render.log || fail_start
     cat render.log >&2
 
+    # In its own process group, HAProxy gets the stop signal only from the trap below. A second signal can kill a worker
+    # that is exiting, and HAProxy then ends the other workers with their open requests.
+    set -m
     env -u PROFFER_CREDENTIAL "$HAPROXY" -W -db -p haproxy.pid -f health.cfg -f routes.cfg &
     proxy=$!
+    set +m
     until [ -s haproxy.pid ]; do
         kill -0 "$proxy"
         sleep 0.1
