@@ -174,7 +174,7 @@ fn torment(seed: u64, count: u64, transaction_version: i16) -> u32 {
         // A broker outage during start-up ends the attempt, like a stop.
         let started = Instant::now();
         let error = local.run(move || plan.graph().unwrap(), &handle).err();
-        println!(
+        eprintln!(
             "seed {seed}: attempt {stops} took {:.1?}; {} bids, {} of {all} results; error: {error:?}",
             started.elapsed(),
             kafka.committed("bids").len(),
