@@ -17,6 +17,9 @@ use super::transactions::{self, PreparedTransaction, TransactionConfig, Transact
 const PROBE_BATCH_SIZE: usize = 8;
 /// The number of earlier attempts whose ids are tried if the restored snapshot lists no transaction.
 const PROBED_ATTEMPTS_MAX: u64 = 16;
+/// How often the ids of one attempt are tried. Once is too few, because a probe can be interrupted. But trying an id
+/// creates it, so each probe takes the unused ids of the previous one for used, and goes further.
+const PROBES_MAX: u8 = 3;
 
 /// Aborts the open transactions of earlier attempts. `committed` has the transactions of the restored snapshot, which
 /// the caller must have committed already.
@@ -114,6 +117,11 @@ async fn probe(kafka: &Kafka, config: &TransactionConfig, committed: &[PreparedT
     let workers = committed.iter().map(|prepared| prepared.workers).max();
     let workers = workers.unwrap_or(0).max(config.workers);
     for attempt in first_attempt..config.attempt {
+        // The count of a recent attempt may come from failed retries, or from an earlier job with the same id.
+        let is_recent = config.attempt - attempt <= PROBES_MAX.into();
+        if count_probe(kafka, config, attempt).await? >= PROBES_MAX.into() && !is_recent {
+            continue;
+        }
         for first in (0..).step_by(PROBE_BATCH_SIZE) {
             let name = |worker, slot| config.id(attempt, worker, slot);
             let mut pending: Vec<TransactionalId> = (first..first + PROBE_BATCH_SIZE)
@@ -134,6 +142,14 @@ async fn probe(kafka: &Kafka, config: &TransactionConfig, committed: &[PreparedT
         }
     }
     Ok(())
+}
+
+/// Counts a probe of an attempt, and returns the number of earlier ones. The counter is the producer epoch of an id that
+/// no worker writes with.
+async fn count_probe(kafka: &Kafka, config: &TransactionConfig, attempt: u64) -> krafka::Result<i16> {
+    let counter = format!("{}.{attempt}.probes", config.prefix);
+    let epoch = transactions::bump_epoch(kafka, &counter, config.timeout).await?;
+    Ok(epoch.unwrap_or(0))
 }
 
 /// Fences transactional ids, and returns those that had been used.

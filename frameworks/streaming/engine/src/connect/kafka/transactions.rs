@@ -188,15 +188,20 @@ fn is_transaction_gone(error: &KrafkaError) -> bool {
 
 /// Aborts the open transaction of an id, and fences its producer. Returns true if the id was ever used.
 pub(super) async fn fence(kafka: &Kafka, name: &TransactionalId, timeout: Duration) -> krafka::Result<bool> {
-    let id = name.id();
+    let epoch = bump_epoch(kafka, &name.id(), timeout).await?;
+    Ok(epoch != Some(0))
+}
+
+/// Increments the producer epoch of an id, and returns it. A new id gets the epoch 0. Returns `None` if the brokers are
+/// still aborting the id's transaction; its producer is then already fenced.
+pub(super) async fn bump_epoch(kafka: &Kafka, id: &str, timeout: Duration) -> krafka::Result<Option<i16>> {
     let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    let request = InitProducerIdRequest::transactional(&id, timeout_ms);
+    let request = InitProducerIdRequest::transactional(id, timeout_ms);
     let init_producer = async || {
-        let response: InitProducerIdResponse = send_to_coordinator(kafka, &id, INIT_PRODUCER_ID, &request).await?;
+        let response: InitProducerIdResponse = send_to_coordinator(kafka, id, INIT_PRODUCER_ID, &request).await?;
         match response.error_code {
-            // The abort is in progress, and the producer's epoch is already fenced.
-            ErrorCode::ConcurrentTransactions => Ok(true),
-            code => check_code(code).map(|()| response.producer_epoch > 0),
+            ErrorCode::ConcurrentTransactions => Ok(None),
+            code => check_code(code).map(|()| Some(response.producer_epoch)),
         }
     };
     with_retries(init_producer).await

@@ -175,10 +175,8 @@ fn torment(seed: u64, count: u64, transaction_version: i16) -> u32 {
         let started = Instant::now();
         let error = local.run(move || plan.graph().unwrap(), &handle).err();
         eprintln!(
-            "seed {seed}: attempt {stops} took {:.1?}; {} bids, {} of {all} results; error: {error:?}",
-            started.elapsed(),
-            kafka.committed("bids").len(),
-            kafka.committed("counts").len()
+            "seed {seed}: attempt {stops} took {:.1?}; error: {error:?}",
+            started.elapsed()
         );
         ended.store(true, Ordering::Relaxed);
         stop.join().unwrap();

@@ -146,6 +146,42 @@ fn what_a_snapshot_names_can_be_committed_again_and_nothing_else_is_with_it() {
     }
 }
 
+/// The test broker cannot list transactions, so the sink tries the ids of earlier attempts.
+#[test]
+fn a_crash_loop_costs_one_more_request_for_each_restart() {
+    let kafka = Kafka::start(&[("t", 1)]);
+    let mut first = open(&kafka, 1, &[("topic", "t")]).unwrap();
+    first.write(&rows(&[1])).unwrap();
+    let in_snapshot = prepare(&mut *first, 1).unwrap().unwrap();
+    drop(first);
+
+    let requests = [2, 3, 4, 5, 6].map(|attempt| {
+        let mut sink = open(&kafka, attempt, &[("topic", "t")]).unwrap();
+        sink.commit(&in_snapshot).unwrap();
+        kafka.broker.clear_requests();
+        sink.sweep().unwrap();
+        let requests = kafka.broker.request_count(ApiKey::InitProducerId);
+        assert!(!kafka.is_held_back("t"), "attempt {attempt}");
+        sink.write(&rows(&[2])).unwrap();
+        assert!(prepare(&mut *sink, 2).unwrap().is_some());
+        requests
+    });
+    assert_eq!(requests[4], requests[3] + 1, "{requests:?}");
+}
+
+#[test]
+fn a_transaction_is_aborted_after_many_attempts_that_failed_at_their_start() {
+    let kafka = Kafka::start(&[("t", 1)]);
+    let mut first = open(&kafka, 1, &[("topic", "t")]).unwrap();
+    first.write(&rows(&[1])).unwrap();
+    assert!(prepare(&mut *first, 1).unwrap().is_some());
+    drop(first);
+    assert!(kafka.is_held_back("t"));
+
+    open(&kafka, 10, &[("topic", "t")]).unwrap().sweep().unwrap();
+    assert!(seen(&kafka).is_empty() && !kafka.is_held_back("t"));
+}
+
 #[test]
 fn an_old_worker_is_shut_out() {
     let kafka = Kafka::start(&[("t", 1)]);
