@@ -8,7 +8,7 @@ use proffer_tests::{Cluster, DEADLINE, TestFramework, require_isolation};
 use serde_json::Value;
 
 use super::restore;
-use crate::{shell, succeed, until};
+use crate::{proffer, shell, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run master"]
@@ -31,6 +31,29 @@ async fn a_restore_cancels_the_drain_in_the_backup() -> anyhow::Result<()> {
     run_remedy(&masters, &message, "agents reactivate").await?;
     await_state(&masters, "active").await?;
     ensure_still_running(&mut cluster, framework, &[ordered, later]).await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_waiting_drain_fails_when_a_restore_cancels_it() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("backup-waiting").as_administrator().start().await?;
+    let masters = cluster.masters().to_string();
+    let mut framework = cluster.framework("drained").await?;
+    launch(&mut framework, shell("sleep 1000").label(ORDERED_DRAIN_LABEL, "true")).await?;
+    let id = agent_field(&masters, "id").await?;
+
+    let drain = ["agents", "drain", &id];
+    let restore_meanwhile = async {
+        await_state(&masters, "draining").await?;
+        let backup = back_up(&mut cluster).await?;
+        restore_master(&mut cluster, &backup).await
+    };
+    let (output, _) = tokio::try_join!(proffer(&masters, &drain), restore_meanwhile)?;
+    let message = String::from_utf8_lossy(&output.stderr);
+    ensure!(!output.status.success(), "{message}");
+    ensure!(message.contains("was cancelled, for example by a restore"), "{message}");
     cluster.stop().await
 }
 
