@@ -199,7 +199,9 @@ fn torment(query: &Query, seed: u64, rows: u64, rate: u64) -> u32 {
             })
         };
         let plan = plan.clone();
+        let started = Instant::now();
         let outcome = local.run(move || graph(&plan, &memories), &handle).unwrap();
+        eprintln!("seed {seed}: attempt {stops} took {:.1?}", started.elapsed());
         stop.thread().unpark();
         stop.join().unwrap();
         if outcome == Outcome::Finished {
@@ -227,7 +229,8 @@ fn what_is_left_of_all_changes_is_the_result_whatever_was_stopped() {
 #[test]
 #[ignore = "run by .ci/run long"]
 fn a_thousand_stops_of_updating_queries_lose_and_double_nothing() {
-    let (mut stops, mut seed) = (0, 100);
+    let mut seed = std::env::var("PROFFER_SEED").map_or(100, |seed| seed.parse().unwrap());
+    let mut stops = 0;
     while stops < 1_000 {
         stops += torment(&QUERIES[seed as usize % QUERIES.len()], seed, 60_000, 150_000);
         seed += 1;
