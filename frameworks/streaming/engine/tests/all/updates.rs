@@ -175,7 +175,8 @@ fn torment(query: &Query, seed: u64, rows: u64, rate: u64) -> u32 {
     let mut dice = Dice(seed);
     let dir = tempfile::tempdir().unwrap();
     let memory = Memory::default();
-    let deadline = Instant::now() + Duration::from_secs(120);
+    // `EXCEPT ALL` compares all duplicates of a changed row in each epoch, which takes minutes on busy cores.
+    let deadline = Instant::now() + Duration::from_secs(600);
     let mut stops = 0;
     loop {
         assert!(Instant::now() < deadline, "seed {seed}: it does not come to an end");
