@@ -359,6 +359,16 @@ impl Cluster {
 
     /// Starts an extra master that the cluster does not manage. Returns its process and address.
     pub async fn start_extra_master(&mut self, name: &str, args: &[String]) -> anyhow::Result<(LocalProcess, String)> {
+        self.start_extra_master_with(name, args, Vec::new()).await
+    }
+
+    /// The same, with environment variables.
+    pub async fn start_extra_master_with(
+        &mut self,
+        name: &str,
+        args: &[String],
+        environment: Vec<(String, String)>,
+    ) -> anyhow::Result<(LocalProcess, String)> {
         let directory = self.local().directory().join(name);
         // It needs the cluster key to join.
         let key = self.local().master_work_directory(0).join("cluster.key");
@@ -376,7 +386,7 @@ impl Cluster {
             name: name.to_owned(),
             program: built("proffer-under-test")?,
             args: all,
-            environment: Vec::new(),
+            environment,
             directory,
         })?;
         let address = process.address(crate::DEADLINE).await?;

@@ -6,7 +6,8 @@ use anyhow::{Context, ensure};
 use proffer::local::LocalProcess;
 use proffer_faults::Failpoint;
 
-const FROM_START: &str = "PROFFER_FAULTS";
+/// The environment variable that arms failpoints when a process starts.
+pub const FROM_START: &str = "PROFFER_FAULTS";
 const FILE: &str = "PROFFER_FAULTS_FILE";
 
 /// The environment variable that lets a test arm failpoints in a running process.

@@ -319,6 +319,7 @@ pub struct Handle {
     pub(super) masters: watch::Receiver<Vec<String>>,
     pub(super) latest: watch::Receiver<EventCursor>,
     pub(super) access: watch::Receiver<Arc<Access>>,
+    pub(super) has_registry: watch::Receiver<bool>,
     pub(super) written: Arc<WriteProgress>,
     pub(super) callers: Arc<CallerActivity>,
     pub(super) leader_clock: Arc<LeaderClock>,
@@ -422,6 +423,12 @@ impl Handle {
     /// Returns this master's copy of the access rules.
     pub fn access(&self) -> Arc<Access> {
         self.access.borrow().clone()
+    }
+
+    /// Returns true once this master has applied the registry up to its own record. Until then it is joining, and its
+    /// access rules may lack any credential.
+    pub fn has_registry(&self) -> bool {
+        *self.has_registry.borrow()
     }
 
     /// Returns the log's write totals since startup.

@@ -187,6 +187,8 @@ struct Publishers {
     latest: watch::Sender<EventCursor>,
     /// The access rules, which the transport checks on every request.
     access: watch::Sender<Arc<Access>>,
+    /// See [`Handle::has_registry`].
+    has_registry: watch::Sender<bool>,
 }
 
 /// The open event streams of schedulers, state watches and operators.

@@ -150,6 +150,8 @@ impl Driver {
             }
             has_changed
         });
+        let has_registry = self.master.members().contains_key(&self.me.member);
+        self.publishers.has_registry.send_replace(has_registry);
     }
 
     /// Fails if the registry's level is unsupported, or if this master was removed from the group.

@@ -51,6 +51,7 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
     let (peer_events, peer_event_receiver) = mpsc::channel(PEER_EVENTS_LENGTH);
     let (leader, leader_receiver) = watch::channel(None);
     let (access, access_receiver) = watch::channel(Arc::default());
+    let (has_registry, has_registry_receiver) = watch::channel(false);
     let (latest, latest_receiver) = watch::channel(EventCursor::default());
     let (ended, ended_receiver) = oneshot::channel();
     let me = LocalMember {
@@ -64,7 +65,12 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
     let peers = Peers::start(me.clone(), peer_events, settings.dial.clone()).map_err(Error::Thread)?;
     let incoming = peers.incoming();
     let masters = peers.watch_addresses();
-    let publishers = Publishers { leader, latest, access };
+    let publishers = Publishers {
+        leader,
+        latest,
+        access,
+        has_registry,
+    };
     let prober = Prober::new(&requests);
     core.probes = prober.is_some();
     let mut driver = Driver::new(storage, core, settings, me, peers, publishers)?;
@@ -95,6 +101,7 @@ pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: 
             masters,
             latest: latest_receiver,
             access: access_receiver,
+            has_registry: has_registry_receiver,
             written,
             callers,
             leader_clock,

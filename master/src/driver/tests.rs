@@ -79,6 +79,7 @@ fn unsettled(directory: &std::path::Path, level: u32) -> Result<Driver, Error> {
         leader,
         latest: watch::Sender::default(),
         access,
+        has_registry: watch::Sender::default(),
     };
     Driver::new(home, Config::default(), settings(level), me, peers, told)
 }

@@ -48,6 +48,8 @@ const SCHEDULER_WITHOUT_CREDENTIAL: &str = "this call needs a credential: send t
  with every call, by HTTP Basic authentication. `credentials` in the body of SUBSCRIBE are not read. Many clients take them \
  from ~/.netrc, or from a master's address of the form NAME:TOKEN@HOST:PORT";
 
+const WITHOUT_REGISTRY: &str = "this master is still joining its group, and cannot check the credential yet; try again";
+
 /// The middleware's state.
 #[derive(Debug, Clone)]
 pub(super) struct Authentication {
@@ -88,6 +90,8 @@ pub(super) async fn authenticate_request(
         Some(peer) => (Some(peer.address.ip()), peer.machine.is_some()),
         None => (None, false),
     };
+    // Read before the access rules, which the driver publishes first.
+    let has_registry = state.handle.has_registry();
     let access = state.handle.access();
     if peer
         .as_ref()
@@ -100,6 +104,8 @@ pub(super) async fn authenticate_request(
     let owner = match state.authenticate_headers(request.uri().path(), request.headers(), source, access.is_closed()) {
         Ok(Some(owner)) => owner,
         Ok(None) => CallerIdentity::permanent(Caller::Unknown(address)),
+        // A rejection is final for the caller: a scheduler exits.
+        Err(_) if !has_registry => return unavailable(request.headers(), WITHOUT_REGISTRY),
         Err(rejection) => {
             state.audit.count_unauthenticated();
             return unauthorized(request.headers(), &rejection.to_string());
@@ -293,6 +299,13 @@ fn is_health_check(path: &str) -> bool {
 fn without_details(response: Response) -> Response {
     let status = response.status();
     (status, Json(json!({ "healthy": status.is_success() }))).into_response()
+}
+
+fn unavailable(headers: &HeaderMap, text: &str) -> Response {
+    match is_grpc(headers) {
+        true => Status::unavailable(text).into_http(),
+        false => error_responses::rejected(&HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text)),
+    }
 }
 
 fn unauthorized(headers: &HeaderMap, text: &str) -> Response {

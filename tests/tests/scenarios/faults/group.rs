@@ -10,7 +10,7 @@ use proffer_sdk::operator::GroupClient;
 use proffer_tests::{Cluster, faults};
 
 use super::writes::Writes;
-use crate::until;
+use crate::{administer, proffer_as, until};
 
 pub(super) const PLACES: &[Failpoint] = &[
     JOIN_RECORDED,
@@ -20,6 +20,27 @@ pub(super) const PLACES: &[Failpoint] = &[
     REPLACED_BEFORE_FORGOTTEN,
     REMOVED_BEFORE_FORGOTTEN,
 ];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_joining_master_rejects_no_credential_before_it_has_the_registry() -> anyhow::Result<()> {
+    let mut cluster = Cluster::builder("faults-joining").agents(0).start().await?;
+    let masters = cluster.addresses();
+    let (token, _) = administer(&masters, &["access", "add", "batch", "--scheduler"]).await?;
+
+    let slow_start = (faults::FROM_START.to_owned(), format!("{}=wait(5000)@1", COMMITTED.0));
+    let (_process, newcomer) = cluster
+        .start_extra_master_with("newcomer", &[format!("--join={masters}")], vec![slow_start])
+        .await?;
+    let list_agents = async || proffer_as(&newcomer, token.trim(), &["agents", "--timeout=50s"]).await;
+    let output = list_agents().await?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    administer(&masters, &["access", "rm", "batch"]).await?;
+    let message = String::from_utf8(list_agents().await?.stderr)?;
+    ensure!(message.contains("this credential is not accepted"), "{message}");
+    cluster.stop().await
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run master"]
