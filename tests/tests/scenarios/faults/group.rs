@@ -28,7 +28,10 @@ async fn a_joining_master_rejects_no_credential_before_it_has_the_registry() -> 
     let masters = cluster.addresses();
     let (token, _) = administer(&masters, &["access", "add", "batch", "--scheduler"]).await?;
 
-    let slow_start = (faults::FROM_START.to_owned(), format!("{}=wait(5000)@1", COMMITTED.0));
+    let slow_start = (
+        faults::FROM_START.to_owned(),
+        format!("{}=wait(3000)", SNAPSHOT_BEFORE_RENAME.0),
+    );
     let (_process, newcomer) = cluster
         .start_extra_master_with("newcomer", &[format!("--join={masters}")], vec![slow_start])
         .await?;
