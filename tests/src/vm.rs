@@ -26,6 +26,9 @@ const ACCELERATOR: &str = "tcg,thread=single";
 const PARAMETERS: &str =
     "quiet loglevel=5 panic=-1 softlockup_panic=1 watchdog_thresh=30 mitigations=off cgroup_no_v1=all no_timer_check";
 
+/// Tells the kernel that its time stamp counter runs at 16 GHz, so that its clock is 8 times slower on a host with 2 GHz.
+const SLOW_CLOCK: &str = "tsc_early_khz=16000000 tsc=reliable clocksource=tsc";
+
 /// The contents of a virtual machine.
 #[derive(Debug)]
 pub struct Machine {
@@ -75,6 +78,15 @@ pub fn kernel(target: &Path) -> anyhow::Result<PathBuf> {
 impl Machine {
     /// Boots, runs the script and returns everything that was printed.
     pub fn run(&self, kernel: &Path) -> anyhow::Result<String> {
+        self.boot(kernel, PARAMETERS)
+    }
+
+    /// The same with a slow clock, for programs whose own timeouts are too short for an emulated CPU.
+    pub fn run_with_slow_clock(&self, kernel: &Path) -> anyhow::Result<String> {
+        self.boot(kernel, &format!("{PARAMETERS} {SLOW_CLOCK}"))
+    }
+
+    fn boot(&self, kernel: &Path, parameters: &str) -> anyhow::Result<String> {
         let root = self.directory.join("root");
         self.fill(&root)?;
         let modules = kernel.with_file_name(MODULES);
@@ -93,7 +105,7 @@ impl Machine {
         let mut child = Command::new("qemu-system-x86_64")
             .args(["-accel", ACCELERATOR, "-cpu", "max", "-m", "3072", "-smp", "2"])
             .args(["-nographic", "-no-reboot", "-nic", "none", "-append"])
-            .arg(format!("console=ttyS0 {PARAMETERS}"))
+            .arg(format!("console=ttyS0 {parameters}"))
             .arg("-kernel")
             .arg(kernel)
             .arg("-initrd")

@@ -108,7 +108,7 @@ fn delegation_and_the_example_module_work_on_pure_cgroup_v2() -> anyhow::Result<
             ./deps/scenarios --include-ignored rootless::a_delegated_cgroup"
             .to_owned(),
     };
-    let printed = machine.run(&build.kernel()?)?;
+    let printed = machine.run_with_slow_clock(&build.kernel()?)?;
     ensure!(printed.matches("test result: ok. 1 passed").count() == 2, "{printed}");
     Ok(())
 }
