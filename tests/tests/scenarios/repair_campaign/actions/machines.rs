@@ -58,14 +58,19 @@ pub(super) fn hung_disk(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
     ensure!(pause < SILENT_OUTAGE_MAX, "the masters accepted no write for {pause:?}");
     campaign.diagnose(cause)?;
     campaign.progress(&[Probe::Etcd])?;
-    // An agent whose disk hangs cannot reregister with a new leader.
-    let mark = if host == leader {
-        "(disk hangs|unreachable)"
-    } else {
-        "disk hangs"
-    };
-    let is_marked = format!("proffer agents | grep -E ' {host} .*{mark}'");
-    retry("the mark of the agent", || campaign.cluster.query(&is_marked))?;
+    retry("the mark of the agent", || {
+        // An agent whose disk hangs cannot register again. It must do so with a new leader, and when its attributes
+        // change, as they do some seconds after a partition.
+        let log = campaign.cluster.machines.log(host, "agent");
+        let has_new_attributes = log.rfind("attributes have changed") > log.rfind("registered with the master");
+        let mark = if host == leader || has_new_attributes {
+            "(disk hangs|unreachable)"
+        } else {
+            "disk hangs"
+        };
+        let is_marked = format!("proffer agents | grep -E ' {host} .*{mark}'");
+        campaign.cluster.query(&is_marked)
+    })?;
     Ok(format!(
         "{host}, while {leader} leads; a write succeeded after {pause:.1?}"
     ))
