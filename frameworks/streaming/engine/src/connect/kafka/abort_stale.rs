@@ -17,7 +17,7 @@ use super::transactions::{self, PreparedTransaction, TransactionConfig, Transact
 const PROBE_BATCH_SIZE: usize = 8;
 /// The number of earlier attempts whose ids are tried if the restored snapshot lists no transaction.
 const PROBED_ATTEMPTS_MAX: u64 = 16;
-/// How often the ids of one attempt are tried. Once is too few, because a probe can be interrupted. But trying an id
+/// The maximum number of probes of one attempt. One is too few, because a probe can be interrupted. But trying an id
 /// creates it, so each probe takes the unused ids of the previous one for used, and goes further.
 const PROBES_MAX: u8 = 3;
 
