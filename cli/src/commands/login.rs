@@ -25,12 +25,7 @@ pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
     let masters = selection.login_masters(&Contexts::load()?)?;
     let token = read_token()?;
     let credential = Credential::read(&token).map_err(Failure::usage)?;
-    let cluster = ClusterArgs {
-        master: masters.with_credential(Some(credential)),
-        timeout: selection.timeout,
-        context: None,
-        is_explicit: true,
-    };
+    let cluster = ClusterArgs::explicit(masters.with_credential(Some(credential)), selection.timeout);
     let identity = cluster.whoami().await?;
     let mut context = Context::new("", cluster.master.addresses());
     (context.token, context.user) = (Some(token), identity.name.clone());

@@ -173,6 +173,16 @@ impl FormatOrJsonArgs {
 }
 
 impl ClusterArgs {
+    /// Selects these masters, whatever the current context is. `timeout` is in seconds.
+    pub(crate) fn explicit(master: Masters, timeout: u64) -> Self {
+        Self {
+            master,
+            timeout,
+            context: None,
+            is_explicit: true,
+        }
+    }
+
     pub(crate) fn operator(&self) -> OperatorClient {
         OperatorClient::new(self.master.clone()).timeout(Duration::from_secs(self.timeout))
     }
