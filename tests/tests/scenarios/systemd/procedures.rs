@@ -108,7 +108,11 @@ fn empty_work_directories(systems: &Systems) -> anyhow::Result<()> {
     let id_of = |list: &str| systems.run("n1", &format!("proffer {list} | awk '/ n3[: ]/ {{ print $1 }}'"));
     let (master, agent) = (id_of("masters ls")?, id_of("agents")?);
     page.run("Of a master")?;
-    systems.until("n1", &format!("proffer masters add n3:5050 --replaces {master}"))?;
+    // The outcome of the command is unknown if an election interrupts it, so the list decides.
+    let master_id = master.trim();
+    let add = format!("proffer masters add n3:5050 --replaces {master_id}");
+    let is_replaced = format!("list=$(proffer masters ls) && ! grep {master_id} <<< \"$list\"");
+    systems.until("n1", &format!("{add} || {{ {is_replaced}; }}"))?;
     page.run("Of an agent")?;
     systems.run("n1", &format!("proffer agents gone {agent}"))?;
     wait_for_machines(systems)?;

@@ -90,7 +90,8 @@ fn restore_newest(campaign: &mut Campaign<'_>, stopped_units: &[String]) -> anyh
     page.run("1. ")?;
     workload.destroy_since(Probe::Registry, backup.registry);
     workload.destroy_since(Probe::Launch, backup.launch);
-    for step in ["2. ", "3. ", "4. "] {
+    // Step 4 runs twice, because an operator repeats it if its outcome is unknown.
+    for step in ["2. ", "3. ", "4. ", "4. "] {
         page.run(step)?;
     }
     for host in &HOSTS[..2] {
