@@ -173,7 +173,7 @@ impl Campaign<'_> {
                 let ledger = self.workload.ledger(*probe);
                 if ledger.succeeded < Some(start) {
                     let _ = self.clients[*probe as usize].try_send(());
-                    pending.push((probe, ledger.failing.clone().map(|(_, error)| error)));
+                    pending.push((probe, ledger.failing.clone().map(|outage| outage.error)));
                 }
             }
             ensure!(pending.is_empty(), "{pending:?}");

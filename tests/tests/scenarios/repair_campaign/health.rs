@@ -1,8 +1,8 @@
 //! The report of `proffer status`, the remedies in it, and the rule that it names the cause of every lasting outage.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::cluster::{Cluster, text};
@@ -63,25 +63,56 @@ impl Status {
     }
 }
 
+/// The consecutive failed attempts of a probe.
+#[derive(Debug, Clone)]
+pub(super) struct Outage {
+    /// The start of the first attempt.
+    since: Instant,
+    /// The start of the latest attempt, which ended with `error`.
+    pub(super) latest_attempt: Instant,
+    pub(super) error: String,
+    /// When `proffer status` first named no cause.
+    unexplained_since: Option<Instant>,
+}
+
+impl Outage {
+    pub(super) fn new(since: Instant) -> Self {
+        Self {
+            since,
+            latest_attempt: since,
+            error: String::new(),
+            unexplained_since: None,
+        }
+    }
+
+    /// Records that `proffer status` names no cause, and returns whether the outage has outlasted such a report.
+    /// Only a later attempt can show that, because the cluster may have recovered since the latest one.
+    fn outlasts_silent_status(&mut self, now: Instant) -> bool {
+        self.latest_attempt > *self.unexplained_since.get_or_insert(now)
+    }
+}
+
 /// Fails if a probe has failed for too long, and `proffer status` is healthy or names none of the causes.
 pub(super) fn check_outages(cluster: &Cluster, workload: &Workload, causes: &[Cause]) -> anyhow::Result<()> {
-    let outage = |probe: Probe| {
-        let failing = workload.ledger(probe).failing.clone();
-        failing.filter(|(since, _)| since.elapsed() >= SILENT_OUTAGE_MAX)
-    };
+    let is_long = |outage: &Outage| outage.since.elapsed() >= SILENT_OUTAGE_MAX;
     for probe in Probe::ALL {
-        let Some((since, error)) = outage(probe) else { continue };
+        if !workload.ledger(probe).failing.as_ref().is_some_and(is_long) {
+            continue;
+        }
         let status = Status::read(cluster)?;
         let is_named = causes.iter().any(|cause| status.finding(*cause).is_ok());
+        let mut ledger = workload.ledger(probe);
         if matches!(status.code, Some(UNHEALTHY | NO_MASTER)) && is_named {
             cluster.note(&format!("status explains the outage of {probe:?}"));
             // The repair takes time too, in which status is rightly healthy.
-            workload.ledger(probe).failing = None;
-        } else if outage(probe).is_some() {
-            bail!(
-                "the probe {probe:?} has failed for {:.0?} ({error}), and status, which should report one of {causes:?}, \
+            ledger.failing = None;
+        } else if let Some(outage) = ledger.failing.as_mut().filter(|outage| is_long(outage)) {
+            ensure!(
+                !outage.outlasts_silent_status(Instant::now()),
+                "the probe {probe:?} has failed for {:.0?} ({}), and status, which should report one of {causes:?}, \
                  exits with {:?}: {}",
-                since.elapsed(),
+                outage.since.elapsed(),
+                outage.error,
                 status.code,
                 status.output
             );
@@ -111,4 +142,16 @@ fn a_remedy_is_the_printed_command_with_its_placeholders_filled() -> anyhow::Res
     assert_eq!(command, "proffer volumes import db-0 db.tar");
     assert!(remedy(message, "proffer service", &[]).is_err());
     Ok(())
+}
+
+#[test]
+fn only_an_attempt_after_a_silent_status_shows_an_unexplained_outage() {
+    let start = Instant::now();
+    let second = |number| start + Duration::from_secs(number);
+    let mut outage = Outage::new(start);
+    outage.latest_attempt = second(27);
+    assert!(!outage.outlasts_silent_status(second(30)));
+    assert!(!outage.outlasts_silent_status(second(31)));
+    outage.latest_attempt = second(32);
+    assert!(outage.outlasts_silent_status(second(33)));
 }

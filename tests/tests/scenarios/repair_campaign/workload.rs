@@ -16,6 +16,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::health::Outage;
 use super::retry;
 
 /// Redis syncs each write before it replies, and starts without complaint on an empty volume.
@@ -86,8 +87,8 @@ pub(super) struct Ledger {
     destroyed: Vec<Range<u64>>,
     /// The start of the latest attempt that has succeeded.
     pub(super) succeeded: Option<Instant>,
-    /// The start of the first failed attempt since then, and the latest error.
-    pub(super) failing: Option<(Instant, String)>,
+    /// The attempts that have failed since then.
+    pub(super) failing: Option<Outage>,
 }
 
 #[derive(Debug, Default)]
@@ -171,8 +172,8 @@ impl Workload {
         match result {
             Ok(()) => (ledger.succeeded, ledger.failing) = (Some(started), None),
             Err(error) => {
-                let since = ledger.failing.take().map_or(started, |(since, _)| since);
-                ledger.failing = Some((since, format!("{error:#}")));
+                let outage = ledger.failing.get_or_insert_with(|| Outage::new(started));
+                (outage.latest_attempt, outage.error) = (started, format!("{error:#}"));
             }
         }
     }
