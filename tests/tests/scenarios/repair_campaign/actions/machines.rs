@@ -62,8 +62,9 @@ pub(super) fn hung_disk(campaign: &mut Campaign<'_>) -> anyhow::Result<String> {
         // An agent whose disk hangs cannot register again. It must do so with a new leader, and when its attributes
         // change, as they do some seconds after a partition.
         let log = campaign.cluster.machines.log(host, "agent");
-        let has_new_attributes = log.rfind("attributes have changed") > log.rfind("registered with the master");
-        let mark = if host == leader || has_new_attributes {
+        let reasons = ["lost the connection to the master", "attributes have changed"];
+        let is_pending = |reason| log.rfind(reason) > log.rfind("registered with the master");
+        let mark = if reasons.into_iter().any(is_pending) {
             "(disk hangs|unreachable)"
         } else {
             "disk hangs"
