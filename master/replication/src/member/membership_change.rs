@@ -100,9 +100,8 @@ impl Member {
     }
 
     fn check_caught_up(&self, id: u64) -> Result<(), GroupChangeError> {
-        let raft = &self.node.raft;
-        let matched = raft.prs().get(id).map_or(0, |progress| progress.matched);
-        let behind = raft.raft_log.last_index().saturating_sub(matched);
+        let progress = self.node.raft.prs().get(id);
+        let (matched, behind) = progress.map_or((0, 0), |progress| (progress.matched, self.behind_entries(progress)));
         if matched == 0 || behind > self.settings.behind_entries_max {
             return Err(GroupChangeError::Behind { id, behind });
         }

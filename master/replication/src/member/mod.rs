@@ -184,6 +184,18 @@ impl Member {
         self.lags.behind_ticks(id, LAG_TIMEOUTS * self.settings.election_ticks)
     }
 
+    /// Returns how many of the leader's entries a member lacks. It is 0 only if the member has acknowledged them all.
+    pub(crate) fn behind_entries(&self, progress: &raft::Progress) -> u64 {
+        let log = &self.node.raft.raft_log;
+        if progress.matched > 0 {
+            return log.last_index().saturating_sub(progress.matched);
+        }
+        // The member has acknowledged nothing to this leader, so it lacks at least the entries that are to be sent
+        // next. The last index is no count of entries, because a restored log starts at a very high index.
+        let first_lacking = progress.next_idx.max(log.first_index());
+        log.last_index().saturating_sub(first_lacking) + 1
+    }
+
     /// Handles a message from another member.
     ///
     /// # Errors

@@ -53,8 +53,8 @@ impl Status {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     pub id: u64,
-    /// The highest index known to be replicated to it.
-    pub matched: u64,
+    /// The number of entries that it lacks. Until it has acknowledged one to this leader, that is a lower bound.
+    pub behind_entries: u64,
     /// True if its last reply is less than four election timeouts old.
     pub active: bool,
     /// The ticks for which it has lagged, if it takes at least twenty election timeouts to store a committed entry.
@@ -103,7 +103,7 @@ fn progress(member: &Member) -> Vec<Progress> {
     }
     let peers = member.node.raft.prs().iter().map(|(id, progress)| Progress {
         id: *id,
-        matched: progress.matched,
+        behind_entries: member.behind_entries(progress),
         active: member.is_reachable(*id),
         behind_ticks: member.behind_ticks(*id),
         snapshot: progress.state == ProgressState::Snapshot,

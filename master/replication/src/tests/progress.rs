@@ -132,3 +132,33 @@ fn a_lagging_member_gets_no_message_above_the_size_limit() {
     }
     assert_eq!(cluster.data(3).len(), 50);
 }
+
+#[test]
+fn a_member_that_misses_an_election_lacks_only_the_entries_since() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(3);
+    cluster.fill(3, 50);
+    cluster.crash(3);
+    let leader = cluster.wait_for_leader();
+    cluster.fill(leader, 5);
+    let behind_entries = |cluster: &Cluster| cluster.status(leader).progress[2].behind_entries;
+    // A leader starts its term with an empty entry.
+    assert_eq!(behind_entries(&cluster), 6);
+
+    cluster.restart(3);
+    cluster.ticks(4);
+    assert_eq!(behind_entries(&cluster), 0);
+}
+
+#[test]
+fn compacted_entries_do_not_count_for_a_member_that_has_acknowledged_nothing() {
+    let mut cluster = Cluster::without_tails(3);
+    cluster.crash(3);
+    cluster.elect(1);
+    cluster.fill(1, 50);
+    cluster.compact(1);
+    cluster.run_until_idle();
+    assert_eq!(progress(&cluster, 3).behind_entries, 1);
+    cluster.fill(1, 5);
+    assert_eq!(progress(&cluster, 3).behind_entries, 5);
+}

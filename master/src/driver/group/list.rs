@@ -46,7 +46,7 @@ impl Driver {
             role: role(id, status) as i32,
             leads: status.leader == Some(id),
             reachable: progress.map(|progress| is_local || progress.active),
-            behind_entries: progress.map(|progress| status.last.saturating_sub(progress.matched)),
+            behind_entries: progress.map(|progress| progress.behind_entries),
             receives_snapshot: progress.map(|progress| progress.snapshot),
         }
     }
