@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -55,6 +56,9 @@ pub fn missing() -> Option<String> {
 
 /// The kernel: `$PROFFER_VM_KERNEL`, or Debian's, which is cached under `target` with its modules.
 pub fn kernel(target: &Path) -> anyhow::Result<PathBuf> {
+    // Tests run in parallel, and a second download would delete the files of the first.
+    static DOWNLOAD: Mutex<()> = Mutex::new(());
+    let _download = DOWNLOAD.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(path) = std::env::var_os("PROFFER_VM_KERNEL") {
         return Ok(path.into());
     }
