@@ -57,8 +57,7 @@ const LOCK_RETRY: Duration = Duration::from_millis(2);
 const SEGMENT_BYTES: usize = 64 << 10;
 /// Records in each batch of a rebuild.
 const REBUILD_RECORDS: usize = 4096;
-/// The cache is rebuilt at the next start if sled's files exceed both this multiple of the live data and
-/// `GROWTH_BYTES`.
+/// The cache is oversized if sled's files exceed both this multiple of the live data and `GROWTH_BYTES`.
 const GROWTH_MAX: u64 = 10;
 const GROWTH_BYTES: u64 = 64 << 20;
 
@@ -82,6 +81,8 @@ pub struct AppliedRegistry {
     db: sled::Db,
     values: ValueStore,
     summary: Summary,
+    /// The size of the keys and values in sled, without the summary.
+    live_bytes: u64,
 }
 
 impl AppliedRegistry {
@@ -117,6 +118,7 @@ impl AppliedRegistry {
                 db: open_sled(directory)?,
                 values: ValueStore::of(directory),
                 summary: Summary::default(),
+                live_bytes: 0,
             };
             // The summary is written last, so an interrupted rebuild is detected.
             let mut chunk = BTreeMap::new();
@@ -171,6 +173,12 @@ impl AppliedRegistry {
         })
     }
 
+    /// Returns true if sled's files have grown far beyond the live data. sled 0.34 stores each large page in a file,
+    /// and leaves some of these files behind as keys come and go. A rebuild frees their space.
+    pub fn is_oversized(&self) -> Result<bool, Error> {
+        Ok(self.db.size_on_disk()? > GROWTH_BYTES.max(self.live_bytes * GROWTH_MAX))
+    }
+
     /// Leaks a failed sled handle, because dropping it after a panic may deadlock.
     pub fn abandon(self) {
         std::mem::forget(self);
@@ -180,15 +188,15 @@ impl AppliedRegistry {
         let mut computed = Summary::default();
         let mut stored = None;
         let mut contents = Contents::default();
-        let mut bytes = 0;
+        let mut live_bytes = 0;
         for record in db.iter() {
             let (key, value) = record?;
-            bytes += (key.len() + value.len()) as u64;
             if key == keys::SUMMARY {
                 stored = Some(Summary::decode(&value)?);
                 continue;
             }
             computed.add(&key, &value);
+            live_bytes += (key.len() + value.len()) as u64;
             contents.add(&key, &value, &values)?;
         }
         let summary = stored.ok_or(Error::Unusable("the cache has no summary record"))?;
@@ -198,13 +206,18 @@ impl AppliedRegistry {
                 "the cache's records do not match the checksum in its summary",
             ));
         }
-        if db.size_on_disk()? > GROWTH_BYTES.max(bytes * GROWTH_MAX) {
+        let applied = Self {
+            db,
+            values,
+            summary,
+            live_bytes,
+        };
+        if applied.is_oversized()? {
             return Err(Error::Unusable(
                 "the cache files have grown far beyond the size of the live data",
             ));
         }
-        values.retain_files(&contents.files)?;
-        let applied = Self { db, values, summary };
+        applied.values.retain_files(&contents.files)?;
         Ok((applied, contents.into_registry()))
     }
 
@@ -228,6 +241,7 @@ impl AppliedRegistry {
         for (key, write) in writes {
             if let Some(old) = self.db.get(&key)? {
                 self.summary.subtract(&key, &old);
+                self.live_bytes = self.live_bytes.saturating_sub((key.len() + old.len()) as u64);
                 if key.first() == Some(&keys::STATE) {
                     self.values.mark_garbage(&old);
                 }
@@ -241,6 +255,7 @@ impl AppliedRegistry {
                 }
             };
             self.summary.add(&key, &record);
+            self.live_bytes += (key.len() + record.len()) as u64;
             batch.insert(key, record);
         }
         Ok(batch)

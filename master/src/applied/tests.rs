@@ -285,6 +285,22 @@ fn space_stays_bounded_over_many_writes_of_the_same_keys() {
 }
 
 #[test]
+fn the_size_of_the_live_data_follows_the_writes() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("registry");
+    let mut applied = AppliedRegistry::rebuild(&path, &Registry::default(), 0).unwrap();
+    applied.apply(1, &put(1, vec![0; 2000])).unwrap();
+    let before = applied.live_bytes;
+    applied.apply(2, &put(1, vec![0; 500])).unwrap();
+    assert_eq!(applied.live_bytes, before - 1500);
+
+    applied.flush().unwrap();
+    drop(applied);
+    let (reopened, _, _) = AppliedRegistry::open(&path).unwrap();
+    assert_eq!(reopened.live_bytes, before - 1500);
+}
+
+#[test]
 fn values_of_a_mebibyte_take_their_own_space_only() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("registry");

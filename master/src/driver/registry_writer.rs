@@ -6,7 +6,8 @@
 //! log; anything missing at shutdown is replayed from the log.
 //!
 //! A cache that fails is immediately rebuilt from the whole registry. A cache that falls behind is discarded, and
-//! rebuilt after a delay. If rebuilds keep failing, the cache is rebuilt at the next start.
+//! rebuilt after a delay. An oversized cache is rebuilt at the next snapshot. If rebuilds keep failing, the cache is
+//! rebuilt at the next start.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -45,6 +46,11 @@ enum Job {
     Apply(Vec<(u64, Bytes)>),
     /// Replaces the cache with the registry as of `index`.
     Rebuild {
+        index: u64,
+        registry: Box<RegistrySnapshot>,
+    },
+    /// The same, but only if the cache is oversized.
+    Shrink {
         index: u64,
         registry: Box<RegistrySnapshot>,
     },
@@ -164,9 +170,14 @@ impl RegistryWriter {
         self.send(Job::Rebuild { index, registry });
     }
 
-    /// Returns true if the cache fell behind and its rebuild is due.
-    pub(super) fn is_behind(&self) -> bool {
-        self.behind_since.is_some_and(|since| since.elapsed() >= REBUILD_DELAY)
+    /// Rebuilds the cache if it is oversized, or if it fell behind and the delay has passed.
+    pub(super) fn rebuild_if_due(&mut self, index: u64, registry: RegistrySnapshot) {
+        if self.behind_since.is_some_and(|since| since.elapsed() >= REBUILD_DELAY) {
+            self.rebuild(index, registry);
+        } else {
+            let registry = Box::new(registry);
+            self.send(Job::Shrink { index, registry });
+        }
     }
 
     /// Flushes all queued changes and stops the thread.
@@ -233,7 +244,8 @@ impl Worker {
             while let Some(job) = next {
                 match job {
                     Job::Apply(received) => changes.extend(received),
-                    Job::Rebuild { index, registry } => {
+                    Job::Shrink { .. } if !self.is_oversized() => {}
+                    Job::Rebuild { index, registry } | Job::Shrink { index, registry } => {
                         self.drop_changes(&mut changes);
                         self.rebuild(index, &registry);
                     }
@@ -299,6 +311,12 @@ impl Worker {
     fn drop_changes(&self, changes: &mut Vec<(u64, Bytes)>) {
         let bytes: usize = changes.drain(..).map(|(_, data)| data.len()).sum();
         self.shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// A failure to measure the files counts as false, and the next snapshot tries again.
+    fn is_oversized(&self) -> bool {
+        let registry = self.registry.as_ref();
+        registry.is_some_and(|registry| registry.is_oversized().unwrap_or(false))
     }
 
     fn rebuild(&mut self, index: u64, registry: &RegistrySnapshot) {

@@ -105,9 +105,8 @@ impl Driver {
         self.snapshots.is_requested = false;
         let Some(mark) = self.member.mark() else { return };
         let image = self.master.image();
-        if self.registry_writer.is_behind() {
-            self.registry_writer.rebuild(self.member.applied(), image.clone());
-        }
+        self.registry_writer
+            .rebuild_if_due(self.member.applied(), image.clone());
         match encode_in_background(image, self.notify.clone()) {
             Ok(encoded) => self.snapshots.pending = Some(PendingSnapshot { mark, encoded }),
             // The log keeps growing until the next attempt.

@@ -34,6 +34,22 @@ fn subscribe() -> Call {
     }
 }
 
+/// Subscribes a framework. Returns the reader that keeps its stream open, and the receiver of the answer.
+fn add_framework(driver: &mut Driver, stream: StreamId) -> (impl Sized + use<>, oneshot::Receiver<Answer>) {
+    let (outbox, reader) = outbox(QueueLimits::default(), || {});
+    let (reply, answer) = oneshot::channel();
+    driver.accept(Request::Subscribe {
+        caller: Caller::default(),
+        stream,
+        stream_id: "text".to_owned(),
+        dialect: Dialect::Proffer,
+        call: Box::new(subscribe()),
+        subscriber: Box::new(outbox),
+        reply,
+    });
+    (reader, answer)
+}
+
 fn settings(level: u32) -> Settings {
     Settings {
         snapshot_entries: 1000,
@@ -102,17 +118,7 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
     let path = directory.path().join("registry");
 
     let stream = StreamId(1);
-    let (outbox, _reader) = outbox(QueueLimits::default(), || {});
-    let (reply, mut answer) = oneshot::channel();
-    driver.accept(Request::Subscribe {
-        caller: Caller::default(),
-        stream,
-        stream_id: "text".to_owned(),
-        dialect: Dialect::Proffer,
-        call: Box::new(subscribe()),
-        subscriber: Box::new(outbox),
-        reply,
-    });
+    let (_reader, mut answer) = add_framework(&mut driver, stream);
     settled(&mut driver).await.unwrap();
     assert_eq!(answer.try_recv(), Ok(Answer::Accepted));
     let registry = driver.master.registry();
@@ -133,6 +139,34 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
     drop(driver);
     let (_, on_disk, index) = AppliedRegistry::open(&path).unwrap();
     assert_eq!((on_disk, index), (registry, applied));
+}
+
+#[tokio::test]
+async fn a_snapshot_rebuilds_the_registry_cache_only_if_it_is_oversized() {
+    for (leaked_bytes, is_rebuilt) in [(32 << 20, false), (65 << 20, true)] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut driver = driver(directory.path(), 2).await.unwrap();
+        let path = directory.path().join("registry");
+        assert!(driver.registry_writer.inspect(|registry| registry.is_some()));
+        let leaked = path.join("blobs/1");
+        std::fs::File::create(&leaked).unwrap().set_len(leaked_bytes).unwrap();
+
+        driver.snapshots.is_requested = true;
+        driver.take_snapshot();
+        // This change must reach the new cache.
+        let (_reader, _answer) = add_framework(&mut driver, StreamId(1));
+        settled(&mut driver).await.unwrap();
+        assert!(driver.registry_writer.inspect(|registry| registry.is_some()));
+        assert_eq!(leaked.exists(), !is_rebuilt);
+
+        let applied = driver.member.applied();
+        let registry = driver.master.registry();
+        assert_eq!(registry.frameworks.len(), 1);
+        driver.stop().unwrap();
+        drop(driver);
+        let (_, on_disk, index) = AppliedRegistry::open(&path).unwrap();
+        assert_eq!((on_disk, index), (registry, applied));
+    }
 }
 
 /// A log store that fails with the given I/O error.
@@ -168,17 +202,7 @@ async fn p13_an_error_of_the_disk_ends_the_master_and_nothing_is_acknowledged_af
         let snapshots = Snapshots::create(directory.path().join("other")).unwrap();
         let log = Box::new(Failing(kind));
         driver.writer = Writer::start(log, snapshots, Position::default(), driver.notify.clone()).unwrap();
-        let (outbox, _reader) = outbox(QueueLimits::default(), || {});
-        let (reply, mut answer) = oneshot::channel();
-        driver.accept(Request::Subscribe {
-            caller: Caller::default(),
-            stream: StreamId(1),
-            stream_id: "text".to_owned(),
-            dialect: Dialect::Proffer,
-            call: Box::new(subscribe()),
-            subscriber: Box::new(outbox),
-            reply,
-        });
+        let (_reader, mut answer) = add_framework(&mut driver, StreamId(1));
         let failure = settled(&mut driver).await.unwrap_err();
         assert!(matches!(failure, Error::Write(WriteError::Log(_))), "{failure:?}");
         assert!(failure.to_string().contains("has free space"), "{failure}");
