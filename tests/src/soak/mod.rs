@@ -104,6 +104,11 @@ impl Soak {
     /// Runs until the next sample. Returns false after the last one. Fails if a process exits or the workload fails.
     pub async fn sample(&mut self) -> anyhow::Result<bool> {
         self.workload.pass(self.interval).await?;
+        // Histories fill with the rounds and not with time, so busy cores need a longer warm-up.
+        let ends_warm_up = self.samples_taken == self.samples_wanted / 3;
+        while ends_warm_up && !self.workload.has_completed(self.interval * self.samples_taken) {
+            self.workload.pass(self.interval).await?;
+        }
         for monitored in &mut self.monitored {
             let sampled = monitored.sample();
             sampled.with_context(|| format!("failed to sample the process `{}`", monitored.name))?;

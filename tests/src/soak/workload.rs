@@ -1,7 +1,7 @@
 //! The soak test's load: frameworks, batch jobs, services and streaming jobs that come and go, each with a new name.
 //!
-//! Each kind runs in rounds at a fixed pace. The paces fill the longest histories within about 40 minutes: 1,000 completed
-//! frameworks, 5,000 events, 1,000 runs of batch jobs and 100 streaming jobs.
+//! Each kind runs in rounds at a fixed pace, or more slowly on busy cores. The rounds of 40 minutes fill the longest
+//! histories: 1,000 completed frameworks, 5,000 events, 1,000 runs of batch jobs and 100 streaming jobs.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -58,6 +58,8 @@ struct Shared {
     directory: PathBuf,
     /// The number of tasks in completed rounds.
     tasks: AtomicU64,
+    /// The number of completed rounds, indexed by [`Kind`].
+    rounds: [AtomicU64; PACES.len()],
     stop: watch::Sender<bool>,
 }
 
@@ -71,6 +73,7 @@ impl Workload {
             user,
             directory: directory.to_owned(),
             tasks: AtomicU64::new(0),
+            rounds: Default::default(),
             stop: watch::Sender::new(false),
         });
         let mut running = JoinSet::new();
@@ -82,6 +85,14 @@ impl Workload {
 
     pub(super) fn tasks(&self) -> u64 {
         self.shared.tasks.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if each kind has completed the rounds that its pace fits into this time.
+    pub(super) fn has_completed(&self, time: Duration) -> bool {
+        PACES.iter().all(|&(kind, pace)| {
+            let completed = self.shared.rounds[kind as usize].load(Ordering::Relaxed);
+            completed >= time.div_duration_f64(pace) as u64
+        })
     }
 
     /// Runs for this time. Fails if a round fails or times out.
@@ -111,6 +122,7 @@ async fn repeat(shared: Arc<Shared>, kind: Kind, pace: Duration) -> anyhow::Resu
         let tasks = shared.round(kind, round).await;
         let tasks = tasks.with_context(|| format!("round {round} of {kind:?} failed"))?;
         shared.tasks.fetch_add(tasks, Ordering::Relaxed);
+        shared.rounds[kind as usize].store(round, Ordering::Relaxed);
         tokio::select! {
             biased;
             _ = stop.wait_for(|is_stopped| *is_stopped) => return Ok(()),
