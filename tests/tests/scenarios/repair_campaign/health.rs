@@ -71,7 +71,7 @@ pub(super) struct Outage {
     /// The start of the latest attempt, which ended with `error`.
     pub(super) latest_attempt: Instant,
     pub(super) error: String,
-    /// When `proffer status` first named no cause.
+    /// The time of the first `proffer status` report that did not explain the outage.
     unexplained_since: Option<Instant>,
 }
 
