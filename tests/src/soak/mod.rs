@@ -101,6 +101,11 @@ impl Soak {
         usage::history(self.cluster.agent(0))
     }
 
+    /// The directory of the master's registry cache.
+    pub fn registry_cache(&mut self) -> PathBuf {
+        usage::registry_cache(self.cluster.master())
+    }
+
     /// Runs until the next sample. Returns false after the last one. Fails if a process exits or the workload fails.
     pub async fn sample(&mut self) -> anyhow::Result<bool> {
         self.workload.pass(self.interval).await?;
@@ -140,11 +145,18 @@ impl Soak {
             let cores = bench::processor_seconds(monitored.pid)? / self.began.elapsed().as_secs_f64();
             println!("{:<22}{cores:.3} cores", format!("{} CPU", monitored.name));
         }
-        let history = usage::allocated_mib(&self.history(), &[]).context("failed to measure the agent's history")?;
-        let limit = usage::history_mib_max(self.workload.tasks());
-        println!("{:<22}{history:.1}, limit {limit:.1}", "agent history");
-        if history > limit {
-            growing.push("agent history".to_owned());
+        let history_mib_max = usage::history_mib_max(self.workload.tasks());
+        let limited = [
+            ("agent history", self.history(), history_mib_max),
+            ("registry cache", self.registry_cache(), usage::REGISTRY_CACHE_MIB_MAX),
+        ];
+        for (name, directory, limit) in limited {
+            let size =
+                usage::allocated_mib(&directory, &[]).with_context(|| format!("failed to measure the {name}"))?;
+            println!("{name:<22}{size:.1}, limit {limit:.1}");
+            if size > limit {
+                growing.push(name.to_owned());
+            }
         }
         self.workload.finish().await?;
         drop(self.schedulers);

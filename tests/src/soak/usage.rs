@@ -20,6 +20,8 @@ const HISTORY_SLACK_BYTES: u64 = 1 << 20;
 /// The size limit of the history, with room for the records that do not count towards it: those of the open segment,
 /// and those of the sandboxes that still exist.
 const HISTORY_BYTES_MAX: u64 = TOMBSTONE_BYTES_MAX + (4 << 20);
+/// The size at which a master rebuilds the cache of a small registry, with room for its growth until the next snapshot.
+pub(super) const REGISTRY_CACHE_MIB_MAX: f64 = 64.0 + 8.0;
 
 pub(super) struct Resource {
     pub(super) name: &'static str,
@@ -51,8 +53,9 @@ pub(super) struct Monitored {
     /// The samples of each of the [`RESOURCES`].
     pub(super) series: [Vec<f64>; 3],
     directory: PathBuf,
-    /// Paths that do not count: its standard error, which a service manager rotates in production, and the [`history`].
-    excluded: [PathBuf; 2],
+    /// Paths that do not count: its standard error, which a service manager rotates in production, the [`history`] and
+    /// the [`registry_cache`].
+    excluded: [PathBuf; 3],
 }
 
 impl Monitored {
@@ -62,7 +65,7 @@ impl Monitored {
             pid: process.pid().context("the process runs")?,
             series: Default::default(),
             directory: process.spec().directory.clone(),
-            excluded: [process.log_file(), history(process)],
+            excluded: [process.log_file(), history(process), registry_cache(process)],
         })
     }
 
@@ -98,6 +101,11 @@ pub(super) fn history(agent: &LocalProcess) -> PathBuf {
 /// The disk space that the [`history`] may take after this number of tasks.
 pub(super) fn history_mib_max(tasks: u64) -> f64 {
     (tasks * RECORD_BYTES_MAX + HISTORY_SLACK_BYTES).min(HISTORY_BYTES_MAX) as f64 / f64::from(1 << 20)
+}
+
+/// A master's registry cache. Its files grow for many hours before the master rebuilds it, so they need not level off.
+pub(super) fn registry_cache(master: &LocalProcess) -> PathBuf {
+    master.spec().directory.join("work/registry")
 }
 
 pub(super) fn allocated_mib(directory: &Path, excluded: &[PathBuf]) -> io::Result<f64> {

@@ -33,9 +33,11 @@ async fn the_workload_runs_and_a_growing_file_is_reported() -> anyhow::Result<()
     }
     // The agent ignores a file whose name is not a number.
     std::fs::write(soak.history().join("leak"), vec![1; 2 << 20])?;
+    std::fs::write(soak.registry_cache().join("leak"), vec![1; 80 << 20])?;
     let growing = soak.finish().await?;
     let grows = |series: &str| growing.iter().any(|name| name == series);
     assert!(grows("services disk") && !grows("streaming disk"), "{growing:?}");
     assert!(grows("agent history"), "{growing:?}");
+    assert!(grows("registry cache"), "{growing:?}");
     Ok(())
 }
