@@ -1,5 +1,7 @@
 //! Autoscaling of streaming jobs, and moving workers off a drained agent.
 
+use std::path::Path;
+
 use anyhow::{Context as _, ensure};
 use proffer_streaming::scheduler::{JobPhase, JobStatus};
 use proffer_tests::streams::{Streams, generator, totals};
@@ -11,6 +13,22 @@ use crate::administer;
 const JOB: &str = "busy";
 /// Far more rows per second than a worker can process with its CPU share.
 const RATE: u64 = 10_000_000;
+
+/// A job that spends almost all of its CPU time in one operator.
+///
+/// A worker at its CPU limit is paused for most of each period, and a pause outside the operators counts as idle time.
+/// With a cheap query that happens often, and each low sample restarts the delay before the job takes another worker.
+fn costly_query(out: &Path) -> String {
+    let source = generator(None, RATE);
+    let out = out.display();
+    format!(
+        "CREATE SOURCE bid (auction BIGINT, price BIGINT, ts TIMESTAMP, WATERMARK FOR ts AS ts - INTERVAL '0.04' SECOND)
+         WITH ({source});
+         CREATE SINK digests WITH (connector = 'files', path = '{out}', format = 'csv') AS
+         SELECT auction, window_start, MAX(SHA256(CAST(price AS STRING))) AS digest
+         FROM TUMBLE(bid, ts, INTERVAL '0.1' SECOND) GROUP BY auction, window_start, window_end;"
+    )
+}
 
 fn agents(job: &JobStatus) -> Vec<&str> {
     let workers = job.attempt.iter().flat_map(|attempt| &attempt.workers);
@@ -26,7 +44,7 @@ async fn a_busy_job_takes_another_worker_and_leaves_an_agent_that_is_drained() -
     let cluster = Cluster::builder("streaming-places").agents(2).agent_arg(writable);
     let mut streams = Streams::start(cluster.start().await?, 2, 1, &directory.path().join("store")).await?;
     let spec = json!({
-        "name": JOB, "sql": totals(&generator(None, RATE), &directory.path().join("out")),
+        "name": JOB, "sql": costly_query(&directory.path().join("out")),
         "workers": 1, "workers_min": 1, "workers_max": 2, "cpus": 0.2, "mem": 256,
         // With so little CPU a debug build starts slowly, which would cause a restart.
         "silence_ms": 30_000,
