@@ -687,6 +687,7 @@ fn cause_status(cause: Cause) -> (v1::TaskState, Option<v1::task_status::Reason>
             "its health check failed too many times in a row",
         ),
         Cause::Drained => (TaskKilled, Some(Reason::AgentDraining), "its agent is being drained"),
+        Cause::Preempted => (TaskKilled, Some(Reason::ContainerPreempted), "it was preempted"),
         Cause::Disk => (
             TaskFailed,
             Some(Reason::ContainerLimitationDisk),

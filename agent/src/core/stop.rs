@@ -36,7 +36,7 @@ pub(super) fn begin(core: &mut Core, now: Timestamp, name: &TaskName, effects: &
         return signal(task, effects);
     };
     let reason = match termination.cause {
-        Cause::Killed if task.lifecycle.is_removed() => StopReason::Remove,
+        Cause::Killed | Cause::Preempted if task.lifecycle.is_removed() => StopReason::Remove,
         _ => StopReason::Restart,
     };
     task.signal_at = Some(now.after(timeout));

@@ -16,8 +16,12 @@ use super::{Core, EXITED_PID, Effect, Owner, Phase, TaskName, Timestamp, cause_s
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::{self, Cause, RecordBody};
 
-/// Handles a kill request from the master, which comes from the framework, an operator, or the draining of this agent.
+/// Handles a kill request from the master, which comes from the framework, an operator, a preemption or a drain.
 pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Vec<Effect>) {
+    let (mut cause, mut group_cause) = match kill.is_preemption() {
+        true => (Cause::Preempted, Cause::Preempted),
+        false => (Cause::Killed, Cause::GroupFailed),
+    };
     let name = TaskName::new(kill.framework_id.value, kill.task_id.value);
     let Some(task) = core.tasks.get(&name) else {
         tracing::debug!(
@@ -30,7 +34,6 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
     let member = Membership::find(core, &name);
     let policy = kill.kill_policy.or(task.info.kill_policy);
     let (mut grace, mut grace_max) = (grace(policy, core.settings.kill_grace), Duration::MAX);
-    let (mut cause, mut group_cause) = (Cause::Killed, Cause::GroupFailed);
     if let Some(drain) = kill.drain {
         (cause, group_cause) = (Cause::Drained, Cause::Drained);
         grace_max = drain.max_grace_period.map_or(Duration::MAX, to_duration);

@@ -213,6 +213,7 @@ impl World {
                         max_grace_period: kill_policy.and_then(|policy| policy.grace_period),
                         ..Default::default()
                     }),
+                    is_preemption: Some(arguments.contains(&"preempt")),
                 })
             }
             "ack" => {
@@ -982,6 +983,52 @@ fn a_kill_outlives_a_restart() {
          > 2003 exit c1 signal 9
            checkpoint update killed
            release c1",
+    );
+}
+
+#[test]
+fn a_preemption_is_reported_as_such_after_a_restart() {
+    check(
+        "0 attach
+         0 registered
+         0 launch t
+         1 started c1 42
+         1 ack t u1
+         2 kill t 2000 preempt
+         3 restart
+         3 found c1 running
+         4 exit c1 signal 15
+         5 attach
+         5 registered",
+        "> 0 attach
+           send register -
+         > 0 registered
+           checkpoint agent a1
+         > 0 launch t
+           checkpoint framework f
+           checkpoint launch t
+           start c1
+         > 1 started c1 42
+           watch c1
+           write update running
+           send u1 t running
+         > 1 ack t u1
+           note acknowledged t
+         > 2 kill t 2000 preempt
+           checkpoint ending t 2002ms
+           terminate c1
+         > 3 restart
+           recover [\"c1\"]
+         > 3 found c1 running
+           watch c1
+           terminate c1
+         > 4 exit c1 signal 15
+           checkpoint update killed
+           release c1
+         > 5 attach
+           send register a1 t:killed
+         > 5 registered
+           send u101 t killed container_preempted (it was preempted; ended by signal 15 (SIGTERM))",
     );
 }
 

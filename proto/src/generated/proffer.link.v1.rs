@@ -419,6 +419,9 @@ pub struct Kill {
     /// Set if the task is killed because the agent is being drained.
     #[prost(message, optional, tag = "4")]
     pub drain: ::core::option::Option<super::super::super::mesos::v1::DrainConfig>,
+    /// True if the task is killed because other work needs its resources.
+    #[prost(bool, optional, tag = "5")]
+    pub is_preemption: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Kill {
     const NAME: &'static str = "Kill";

@@ -92,8 +92,7 @@ impl Link {
         self.stream.send(master_message::Body::Kill(link::Kill {
             framework_id: framework_id(),
             task_id: v1::TaskId { value: id.to_owned() },
-            kill_policy: None,
-            drain: None,
+            ..link::Kill::default()
         }))
     }
 

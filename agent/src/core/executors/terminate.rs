@@ -241,8 +241,8 @@ pub(in crate::core) fn terminate_group(
     }
 }
 
-/// Asks a custom executor to kill a task. A task that was not sent yet terminates at once. Causes other than a kill or
-/// a drain terminate the executor itself.
+/// Asks a custom executor to kill a task. A task that was not sent yet terminates at once. Causes other than a kill, a
+/// preemption or a drain terminate the executor itself.
 pub(in crate::core) fn kill_delegated_task(
     core: &mut Core,
     now: Timestamp,
@@ -267,7 +267,7 @@ pub(in crate::core) fn kill_delegated_task(
         finish_delegated_task(core, now, name, draft, effects);
         return resize(core, &member.executor, effects);
     }
-    if !matches!(cause, Cause::Killed | Cause::Drained) {
+    if !matches!(cause, Cause::Killed | Cause::Drained | Cause::Preempted) {
         return;
     }
     *killed = Some(Kill { grace, cause });

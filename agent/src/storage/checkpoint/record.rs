@@ -376,6 +376,8 @@ pub enum Cause {
     Disk = 40,
     /// It was evicted from a nearly full disk. Older agents read this as `Killed`.
     DiskPressure = 41,
+    /// Other work needs its resources. Older agents read this as `Killed`.
+    Preempted = 42,
 }
 
 impl From<RecordBody> for Record {
@@ -395,5 +397,20 @@ impl ExecutorName {
     pub fn new(framework: impl Into<String>, executor: impl Into<String>) -> Self {
         let (framework, executor) = (framework.into(), executor.into());
         Self { framework, executor }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn a_recorded_preemption_opens_whole() {
+        let stored = b"\x0a\x06\x0a\x01f\x12\x01t\x10\x07\x18\x2a";
+        let termination = Termination::decode(&stored[..]).unwrap();
+        assert_eq!(termination.cause(), Cause::Preempted);
+        assert_eq!(termination.encode_to_vec(), stored);
     }
 }

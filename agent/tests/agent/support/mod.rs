@@ -123,7 +123,7 @@ impl FakeMaster {
             },
             task_id: v1::TaskId { value: task.into() },
             kill_policy: Some(v1::KillPolicy { grace_period }),
-            drain: None,
+            ..Default::default()
         };
         self.send(master_message::Body::Kill(kill)).await
     }

@@ -236,6 +236,7 @@ pub(crate) fn kill_tasks(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agent
             task_id: task.record.id(),
             kill_policy: None,
             drain: Some(drain.config),
+            is_preemption: None,
         };
         step.effects.send_agent(connection, ToAgent::Kill(kill));
     }

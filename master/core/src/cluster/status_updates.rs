@@ -25,7 +25,6 @@ use crate::state::input::RequestId;
 use crate::state::send;
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
-use crate::state::task::BackfillState;
 
 const UUID_BYTES: usize = 16;
 /// The maximum number of unacknowledged updates, for one agent and framework, whose tasks the master does not track.
@@ -54,9 +53,8 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     let task = &mut cluster.tasks[slot];
     task.reported_by_agent = true;
     task.advance(latest);
-    let preempted = task.preempted || task.backfill == Some(BackfillState::Preempting);
-    if preempted && status.state() == TaskState::TaskKilled {
-        // The agent does not know that the kill was a preemption.
+    if task.is_preempted() && status.state() == TaskState::TaskKilled {
+        // An agent of 0.1.3 or earlier does not report that the kill was a preemption.
         status.reason = Some(Reason::ContainerPreempted as i32);
     }
     // Only the scheduler's acknowledgement of a terminal update completes the task.

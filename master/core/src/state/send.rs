@@ -47,6 +47,7 @@ pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, ki
         task_id: task.record.id(),
         kill_policy,
         drain: None,
+        is_preemption: task.is_preempted().then_some(true),
     };
     step.effects.send_agent(connection, ToAgent::Kill(kill));
 }

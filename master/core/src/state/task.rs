@@ -113,6 +113,11 @@ impl Task {
         self.holds_resources && matches!(self.lifetime, Lifetime::Until(_) | Lifetime::Unknown)
     }
 
+    /// Returns true if this leader kills the task because other work needs its resources.
+    pub(crate) fn is_preempted(&self) -> bool {
+        self.preempted || self.backfill == Some(BackfillState::Preempting)
+    }
+
     /// Sets a newer state, unless the current one is terminal.
     pub(crate) fn advance(&mut self, state: TaskState) {
         if !self.state().is_terminal() {
