@@ -273,11 +273,15 @@ impl Scheduler for Jobs {
     }
 
     async fn restored(&mut self, context: &mut Context<Request>, restore: &mut Restore) {
-        let (statuses, retries) = self.queue.adopt_reported(now(), restore);
-        for status in statuses {
+        let reports = self.queue.adopt_reported(now(), restore);
+        for status in reports.results {
             self.update(context, status).await;
         }
-        self.queue.adopt_retries(now(), retries);
+        for status in reports.lost_kills {
+            self.queue.requeue_killed(now(), &status.task_id.value);
+            self.update(context, status).await;
+        }
+        self.queue.adopt_retries(now(), reports.retries);
         self.queue.update_holds(restore);
         // The next tick repeats a commit that fails.
         let _ = self.commit().await;

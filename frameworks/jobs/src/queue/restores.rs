@@ -60,6 +60,8 @@ pub(super) struct Restored {
     live_tasks: BTreeMap<String, String>,
     /// The number of each job's latest lost run that had not finished.
     lost_runs: BTreeMap<JobId, (u64, LaunchLabel)>,
+    /// The lost runs that a user has submitted again.
+    resumed: BTreeSet<RunKey>,
     /// The time between the backup and the restore.
     pub(super) lost_period: Range<Millis>,
 }
@@ -86,6 +88,17 @@ pub(crate) struct ReportedRetry {
     has_live_tasks: bool,
     ended_at: Option<SystemTime>,
     attempts: Vec<LostAttempt>,
+}
+
+/// The reports that the scheduler must apply after a comparison, in the order of the fields.
+#[derive(Debug, Default)]
+pub(crate) struct Reports {
+    /// The terminal statuses of active attempts.
+    pub(crate) results: Vec<TaskStatus>,
+    /// The same for attempts that were killed between the backup and the restore. A result may explain such a kill.
+    pub(crate) lost_kills: Vec<TaskStatus>,
+    /// A retry replaces the results before it.
+    pub(crate) retries: Vec<ReportedRetry>,
 }
 
 /// The result of comparing a run or a schedule.
@@ -151,7 +164,9 @@ impl Queue {
     pub(super) fn resume_lost_run(&mut self, spec: &Arc<JobSpec>, owner: Option<&str>) -> Option<RunKey> {
         let number = self.lost_run_number(spec)?;
         let (_, label) = self.restored.lost_runs[&spec.job_id()];
-        self.recreate_run(spec, owner, number, label)
+        let key = self.recreate_run(spec, owner, number, label)?;
+        self.restored.resumed.insert(key);
+        Some(key)
     }
 
     fn can_recreate(&self, spec: &JobSpec, number: u64, label: LaunchLabel) -> bool {
@@ -179,15 +194,9 @@ impl Queue {
         Some(self.create_run_as(label.key, spec.clone(), record))
     }
 
-    /// Adopts the reported attempts, and holds what differs. The caller must apply the returned statuses, and then pass
-    /// the retries to [`Self::adopt_retries`], because a retry replaces the results before it.
-    pub(crate) fn adopt_reported(
-        &mut self,
-        now: Millis,
-        restore: &mut Restore,
-    ) -> (Vec<TaskStatus>, Vec<ReportedRetry>) {
-        let mut results = Vec::new();
-        let mut retries: Vec<ReportedRetry> = Vec::new();
+    /// Adopts the reported attempts, and holds what differs.
+    pub(crate) fn adopt_reported(&mut self, now: Millis, restore: &mut Restore) -> Reports {
+        let mut reports = Reports::default();
         // New keys must exceed the lost ones, including those that only a missing agent knows.
         self.last_key = self.last_key.max(millis(restore.time()).unsigned_abs());
         // The comparison of a later run or retry replaces that of an earlier one.
@@ -204,10 +213,10 @@ impl Queue {
             if let Some(comparison) = self.compare_schedule(restore, &run) {
                 comparisons.insert(run.job.to_string(), (run.role.clone(), comparison));
             }
-            if let Some(comparison) = self.compare_run(restore, &run, &attempts, &mut results) {
+            if let Some(comparison) = self.compare_run(restore, &run, &attempts, &mut reports) {
                 comparisons.insert(name, (run.role.clone(), comparison));
             }
-            retries.extend(self.reported_retry(&run, &attempts));
+            reports.retries.extend(self.reported_retry(&run, &attempts));
         }
 
         for (name, (role, comparison)) in comparisons {
@@ -217,8 +226,21 @@ impl Queue {
                 Comparison::Same => {}
             }
         }
-        retries.retain(|retry| !(retry.has_live_tasks && restore.is_held(&retry.name)));
-        (results, retries)
+        reports
+            .retries
+            .retain(|retry| !(retry.has_live_tasks && restore.is_held(&retry.name)));
+        reports
+    }
+
+    /// Queues a task again without using a retry, because the request that killed it was lost in the restore. The hold on
+    /// its run keeps it waiting for a decision. Does nothing if the task may not run again, or the run explains the kill.
+    pub(crate) fn requeue_killed(&mut self, now: Millis, task_id: &str) {
+        let Some((key, step, _)) = self.find_attempt(task_id) else {
+            return;
+        };
+        if !self.run(key).spec.steps[step].at_most_once && self.undisturbed_attempt(task_id).is_some() {
+            self.finish(now, task_id, Err(Cause::Preempted), "");
+        }
     }
 
     fn is_lost_retry(&self, key: RunKey, label: LaunchLabel) -> bool {
@@ -337,18 +359,17 @@ impl Queue {
         restore: &Restore,
         reported: &ReportedRun,
         attempts: &Attempts<'_>,
-        results: &mut Vec<TaskStatus>,
+        reports: &mut Reports,
     ) -> Option<Comparison> {
         let is_live = attempts.values().any(|(_, record)| record.is_live());
-        let was_killed = attempts.values().any(|(_, record)| {
-            record.status().and_then(cause::outcome) == Some(Err(Cause::Killed))
-                && record.ended_before(restore.time())
-                && !record.ended_before(restore.backup_time())
-        });
+        let was_killed = attempts.values().any(|(_, record)| is_lost_kill(restore, record));
         let mut key = self.key_of(&reported.job, reported.number);
         if key.is_none() {
+            let was_preempted = attempts
+                .values()
+                .any(|(_, record)| has_ended_by(record, Cause::Preempted));
             let has_tasks_left = |label: LaunchLabel| {
-                was_submitted_since_backup(restore, &label) && (attempts.len() as u64) < label.tasks
+                was_submitted_since_backup(restore, &label) && (was_preempted || (attempts.len() as u64) < label.tasks)
             };
             let is_unfinished = is_live || !was_killed && reported.label.is_some_and(has_tasks_left);
             if !is_unfinished && !restore.is_held(&run_name(&reported.job, reported.number)) {
@@ -383,14 +404,18 @@ impl Queue {
         let ended = attempts
             .values()
             .filter(|(_, record)| record.task.state().is_terminal());
-        let ended = ended.filter(|(_, record)| self.is_active(&record.task.task_id.value));
-        results.extend(ended.filter_map(|(_, record)| last_status(record)));
+        for (_, record) in ended.filter(|(_, record)| self.is_active(&record.task.task_id.value)) {
+            match is_lost_kill(restore, record) {
+                true => reports.lost_kills.extend(last_status(record)),
+                false => reports.results.extend(last_status(record)),
+            }
+        }
 
         let run = self.run(key);
-        if was_killed && !run.record.is_cancelled {
+        if was_killed && !run.record.is_cancelled && !self.restored.resumed.contains(&key) {
             return Some(Comparison::Differs(format!(
                 "Tasks of the run were killed after the backup. If it was cancelled, run `proffer job cancel {}`. The \
-                 backup continues it.",
+                 backup continues it, and repeats those tasks unless they have `at_most_once`.",
                 self.run_argument(run)
             )));
         }
@@ -440,7 +465,7 @@ impl Queue {
 }
 
 fn reported_runs(restore: &Restore) -> BTreeMap<ReportedRun, Attempts<'_>> {
-    let has_started = |record: &&TaskRecord| record.status().and_then(cause::outcome) != Some(Err(Cause::Dropped));
+    let has_started = |record: &&TaskRecord| !has_ended_by(record, Cause::Dropped);
     let mut records = Vec::from_iter(restore.tasks().filter(has_started));
     records.sort_by_key(|record| (record.is_live(), record.started_at));
 
@@ -484,6 +509,17 @@ fn lost_attempt(spec: &JobSpec, id: AttemptId<'_>, record: &TaskRecord) -> Optio
             .and_then(crate::outputs::manifest)
             .filter(|_| outcome.is_ok()),
     })
+}
+
+fn has_ended_by(record: &TaskRecord, cause: Cause) -> bool {
+    record.status().and_then(cause::outcome) == Some(Err(cause))
+}
+
+/// Returns true if an attempt was killed on request between the backup and the restore.
+fn is_lost_kill(restore: &Restore, record: &TaskRecord) -> bool {
+    has_ended_by(record, Cause::Killed)
+        && record.ended_before(restore.time())
+        && !record.ended_before(restore.backup_time())
 }
 
 /// The terminal status. The masters may know a task's final state before its update.

@@ -183,6 +183,22 @@ impl Site {
         self.wait_for_words(name, "1 2 3").await
     }
 
+    /// Submits a job whose tasks append `start` to the file with its name, and wait for the file `end`. They append `stop`
+    /// when they are asked to stop, and go on waiting.
+    async fn submit_repeatable(&self, name: &str, fields: &str) -> anyhow::Result<()> {
+        let spec = format!(
+            "name: {name}\nmem: 32\n{fields}\n\
+             command: trap 'echo stop >> DIR/{name}' TERM; echo start >> DIR/{name}; until [ -e DIR/end ]; do sleep 0.1; done"
+        );
+        self.write(&format!("{name}.yaml"), &spec)?;
+        self.run(&format!("job run DIR/{name}.yaml")).await.map(drop)
+    }
+
+    async fn run_state(&self, id: &str) -> anyhow::Result<String> {
+        let shown: Value = serde_json::from_str(&self.run(&format!("job show {id} -o json")).await?)?;
+        Ok(shown["state"].as_str().context("no state")?.to_owned())
+    }
+
     /// The sorted numbers that a streaming job has published.
     fn numbers(&self, name: &str) -> anyhow::Result<Vec<u64>> {
         let mut numbers = Vec::new();
@@ -484,6 +500,106 @@ async fn no_batch_task_runs_twice_and_no_run_id_is_used_again() -> anyhow::Resul
 
     site.run("job run DIR/done.yaml").await?;
     site.run("job wait done.2 --within 30").await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_run_that_was_cancelled_after_the_backup_waits_for_a_decision() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_cancellations", JOBS, "job ls").await?;
+    let jobs = [("array", "array: 1-2"), ("gang", "gang: 2"), ("unwanted", "array: 1-2")];
+    for (name, size) in jobs {
+        site.submit_repeatable(name, &format!("cpus: 0.1\n{size}")).await?;
+        site.wait_for_words(name, "start start").await?;
+    }
+    site.run("masters backup DIR/backup").await?;
+    for (name, _) in jobs {
+        site.run(&format!("job cancel {name}")).await?;
+    }
+    for (name, _) in jobs {
+        until(name, async || Ok(site.run_state(name).await? == "cancelled")).await?;
+    }
+
+    site.restore().await?;
+    let held = ["jobs/lab/array.1", "jobs/lab/gang.1", "jobs/lab/unwanted.1"];
+    site.wait_for_holds(&held).await?;
+    site.restart().await?;
+    site.wait_for_holds(&held).await?;
+    site.follow(held[2], "job cancel", "").await?;
+    site.wait_for_holds(&held[..2]).await?;
+
+    site.write("end", "")?;
+    site.run("masters accept-backup --all").await?;
+    for name in ["array", "gang"] {
+        site.run(&format!("job wait {name}.1 --within 30")).await?;
+        site.wait_for_words(name, "start start stop stop start start").await?;
+    }
+    ensure!(site.run_state("unwanted").await? == "cancelled");
+    ensure!(site.words("unwanted") == "start start stop stop");
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_lost_run_with_a_killed_task_continues_when_it_is_submitted_again() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_kill", JOBS, "job ls").await?;
+    site.run("masters backup DIR/backup").await?;
+    site.submit_repeatable("lost", "cpus: 0.1\narray: 1-2").await?;
+    site.wait_for_words("lost", "start start").await?;
+    site.run("job cancel lost --index 1").await?;
+    until("the kill", async || {
+        Ok(site.run("job tasks lost").await?.contains("cancelled"))
+    })
+    .await?;
+
+    site.restore().await?;
+    site.wait_for_holds(&["jobs/lab/lost.1"]).await?;
+    site.follow("jobs/lab/lost.1", "job run", "DIR/lost.yaml").await?;
+    site.wait_for_words("lost", "start start stop start").await?;
+    site.write("end", "")?;
+    site.run("job wait lost.1 --within 30").await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_batch_task_runs_again_if_the_masters_are_lost_during_its_preemption() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_preemption", JOBS, "job ls").await?;
+    site.submit_repeatable("known", "cpus: 2").await?;
+    site.wait_for_words("known", "start").await?;
+    site.run("masters backup DIR/backup").await?;
+    site.submit_repeatable("lost", "cpus: 2").await?;
+    site.wait_for_words("lost", "start").await?;
+
+    site.run("quota set web --guarantee cpus:4;mem:64").await?;
+    let mut spec = scheduler::spec(
+        &mut site.cluster,
+        &site.masters,
+        "services",
+        &["services", "--role=web"],
+    );
+    spec.environment.clear();
+    let (mut services, _) = scheduler::start(spec).await?;
+    site.write("large.yaml", "{id: large, command: exit, cpus: 4, mem: 32}")?;
+    site.eventually("service run DIR/large.yaml").await?;
+    for name in ["known", "lost"] {
+        site.wait_for_words(name, "start stop").await?;
+    }
+    site.cluster.master().kill();
+    services.kill();
+    site.restore().await?;
+
+    site.wait_for_words("known", "start stop start").await?;
+    site.wait_for_holds(&["jobs/lab/lost.1"]).await?;
+    site.follow("jobs/lab/lost.1", "job run", "DIR/lost.yaml").await?;
+    site.wait_for_words("lost", "start stop start").await?;
+    site.write("end", "")?;
+    for name in ["known", "lost"] {
+        site.run(&format!("job wait {name}.1 --within 30")).await?;
+    }
     site.stop().await
 }
 
