@@ -82,7 +82,8 @@ impl Member {
         }
     }
 
-    /// Rejects a change that leaves no reachable majority, since no later change could undo it.
+    /// Rejects a change that leaves no reachable majority, since no later change could undo it. A member whose
+    /// connection has just broken does not count, because it may have exited.
     fn check_majority(&self, requested: GroupChange) -> Result<(), GroupChangeError> {
         let (added, removed) = match requested {
             GroupChange::AddLearner(_) => return Ok(()),
@@ -92,7 +93,8 @@ impl Member {
         let current = self.node.store().conf_state().voters.iter().copied();
         let new_voters = current.filter(|id| Some(*id) != removed).chain(added);
         let voters = new_voters.clone().count();
-        let reachable = new_voters.filter(|id| self.is_reachable(*id)).count();
+        let is_connected = |id: &u64| *id == self.settings.id || self.contacts.is_connected(*id);
+        let reachable = new_voters.filter(is_connected).count();
         if reachable <= voters / 2 {
             return Err(GroupChangeError::NoMajority { reachable, voters });
         }

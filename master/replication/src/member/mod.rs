@@ -320,6 +320,7 @@ impl Member {
 
     /// Reports that messages to a member were lost.
     pub fn unreachable(&mut self, id: u64) {
+        self.contacts.record_loss(id);
         if self.is_leader() {
             self.node.report_unreachable(id);
         }

@@ -280,6 +280,23 @@ fn a_change_that_would_leave_no_majority_is_refused() {
 }
 
 #[test]
+fn a_member_whose_connection_has_broken_counts_again_after_its_next_reply() {
+    let mut cluster = with_a_learner();
+    for id in [3, 4] {
+        cluster.with(1, |member| member.unreachable(id));
+    }
+    let lacks = |reachable, voters| GroupChangeError::NoMajority { reachable, voters };
+    assert_eq!(refusal(&mut cluster, 1, GroupChange::Remove(2)), lacks(1, 2));
+    let promote = GroupChange::Promote { id: 4, replaces: None };
+    assert_eq!(refusal(&mut cluster, 1, promote), lacks(2, 4));
+
+    cluster.ticks(5);
+    cluster.change(1, 2, promote);
+    cluster.run_until_idle();
+    assert_eq!(cluster.status(1).voters, [1, 2, 3, 4]);
+}
+
+#[test]
 fn the_leadership_goes_to_a_voter_that_answers_whenever_it_is_handed_over() {
     for ticks in 4..25 {
         let mut cluster = Cluster::new(3);
