@@ -59,7 +59,8 @@ const SEGMENT_BYTES: usize = 64 << 10;
 const REBUILD_RECORDS: usize = 4096;
 /// The cache is oversized if sled's files exceed both this multiple of the live data and `GROWTH_BYTES`.
 const GROWTH_MAX: u64 = 10;
-const GROWTH_BYTES: u64 = 64 << 20;
+/// The size up to which the cache is never rebuilt for its size.
+pub const GROWTH_BYTES: u64 = 64 << 20;
 
 /// A failure of the cache, after which it must be discarded.
 #[derive(Debug, thiserror::Error)]

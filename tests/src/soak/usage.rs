@@ -21,7 +21,7 @@ const HISTORY_SLACK_BYTES: u64 = 1 << 20;
 /// and those of the sandboxes that still exist.
 const HISTORY_BYTES_MAX: u64 = TOMBSTONE_BYTES_MAX + (4 << 20);
 /// The size at which a master rebuilds the cache of a small registry, with room for its growth until the next snapshot.
-pub(super) const REGISTRY_CACHE_MIB_MAX: f64 = 64.0 + 8.0;
+pub(super) const REGISTRY_CACHE_MIB_MAX: f64 = (proffer_master::applied::GROWTH_BYTES >> 20) as f64 + 8.0;
 
 pub(super) struct Resource {
     pub(super) name: &'static str,
