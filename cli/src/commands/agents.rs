@@ -211,7 +211,10 @@ async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient
                 let text = format!("the drain of agent {id} was cancelled, for example by a restore of the masters");
                 return Err(Failure::rejected(text));
             }
-            Some(None) => return Err(Failure::rejected(interrupted("was reactivated"))),
+            Some(None) => {
+                let text = format!("{}, or the masters were restored", interrupted("was reactivated"));
+                return Err(Failure::rejected(text));
+            }
             None if unreachable(&agents).any(|info| info.id.as_ref() == Some(id)) => {
                 return Err(Failure::failed(interrupted("became unreachable")));
             }

@@ -103,7 +103,10 @@ impl Difference {
                 "The service has tasks of a version that the backup lacks. {keep} The backup starts its own version, \
                  on the present volumes."
             ),
-            Self::Scaled => format!("The service was scaled after the backup. {keep} The backup has the earlier size."),
+            Self::Scaled => format!(
+                "The service was scaled after the backup, or has an additional instance that was to replace another. \
+                 {keep} The backup has the earlier size."
+            ),
             Self::Stopped => format!(
                 "Instances were stopped after the backup, by a user or a drain. Either {submit}, or run `{}`. The \
                  backup starts them again.",

@@ -59,6 +59,32 @@ async fn a_waiting_drain_fails_when_a_restore_cancels_it() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run master"]
+async fn a_waiting_drain_fails_when_a_restore_loses_it() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("backup-before-drain")
+        .as_administrator()
+        .start()
+        .await?;
+    let masters = cluster.masters().to_string();
+    let mut framework = cluster.framework("drained").await?;
+    launch(&mut framework, shell("sleep 1000").label(ORDERED_DRAIN_LABEL, "true")).await?;
+    let id = agent_field(&masters, "id").await?;
+    let backup = back_up(&mut cluster).await?;
+
+    let drain = ["agents", "drain", &id];
+    let restore_meanwhile = async {
+        await_state(&masters, "draining").await?;
+        restore_master(&mut cluster, &backup).await
+    };
+    let (output, _) = tokio::try_join!(proffer(&masters, &drain), restore_meanwhile)?;
+    let message = String::from_utf8_lossy(&output.stderr);
+    ensure!(!output.status.success(), "{message}");
+    ensure!(message.contains("the masters were restored"), "{message}");
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_restore_admits_a_machine_that_was_down_in_the_backup() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("backup-down").as_administrator().start().await?;
