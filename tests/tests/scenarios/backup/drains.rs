@@ -38,49 +38,18 @@ async fn a_restore_cancels_the_drain_in_the_backup() -> anyhow::Result<()> {
 #[ignore = "run by .ci/run master"]
 async fn a_waiting_drain_fails_when_a_restore_cancels_it() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("backup-waiting").as_administrator().start().await?;
-    let masters = cluster.masters().to_string();
-    let mut framework = cluster.framework("drained").await?;
-    launch(&mut framework, shell("sleep 1000").label(ORDERED_DRAIN_LABEL, "true")).await?;
-    let id = agent_field(&masters, "id").await?;
-
-    let drain = ["agents", "drain", &id];
-    let restore_meanwhile = async {
-        await_state(&masters, "draining").await?;
-        let backup = back_up(&mut cluster).await?;
-        restore_master(&mut cluster, &backup).await
-    };
-    let (output, _) = tokio::try_join!(proffer(&masters, &drain), restore_meanwhile)?;
-    let message = String::from_utf8_lossy(&output.stderr);
-    ensure!(!output.status.success(), "{message}");
+    let message = interrupt_drain("backup-waiting", BackupTime::DuringDrain).await?;
     ensure!(message.contains("was cancelled, for example by a restore"), "{message}");
-    cluster.stop().await
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run master"]
 async fn a_waiting_drain_fails_when_a_restore_loses_it() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("backup-before-drain")
-        .as_administrator()
-        .start()
-        .await?;
-    let masters = cluster.masters().to_string();
-    let mut framework = cluster.framework("drained").await?;
-    launch(&mut framework, shell("sleep 1000").label(ORDERED_DRAIN_LABEL, "true")).await?;
-    let id = agent_field(&masters, "id").await?;
-    let backup = back_up(&mut cluster).await?;
-
-    let drain = ["agents", "drain", &id];
-    let restore_meanwhile = async {
-        await_state(&masters, "draining").await?;
-        restore_master(&mut cluster, &backup).await
-    };
-    let (output, _) = tokio::try_join!(proffer(&masters, &drain), restore_meanwhile)?;
-    let message = String::from_utf8_lossy(&output.stderr);
-    ensure!(!output.status.success(), "{message}");
+    let message = interrupt_drain("backup-before-drain", BackupTime::BeforeDrain).await?;
     ensure!(message.contains("the masters were restored"), "{message}");
-    cluster.stop().await
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -107,6 +76,39 @@ async fn a_restore_admits_a_machine_that_was_down_in_the_backup() -> anyhow::Res
     ensure!(cluster.operator().get_maintenance_schedule().await?.windows.is_empty());
     ensure_still_running(&mut cluster, framework, &[later]).await?;
     cluster.stop().await
+}
+
+enum BackupTime {
+    BeforeDrain,
+    DuringDrain,
+}
+
+/// Restores the master while a drain waits, and returns the message with which the drain fails.
+async fn interrupt_drain(name: &str, backup_time: BackupTime) -> anyhow::Result<String> {
+    let mut cluster = Cluster::builder(name).as_administrator().start().await?;
+    let masters = cluster.masters().to_string();
+    let mut framework = cluster.framework("drained").await?;
+    launch(&mut framework, shell("sleep 1000").label(ORDERED_DRAIN_LABEL, "true")).await?;
+    let id = agent_field(&masters, "id").await?;
+    let earlier_backup = match backup_time {
+        BackupTime::BeforeDrain => Some(back_up(&mut cluster).await?),
+        BackupTime::DuringDrain => None,
+    };
+
+    let drain = ["agents", "drain", &id];
+    let restore_meanwhile = async {
+        await_state(&masters, "draining").await?;
+        let backup = match earlier_backup {
+            Some(backup) => backup,
+            None => back_up(&mut cluster).await?,
+        };
+        restore_master(&mut cluster, &backup).await
+    };
+    let (output, _) = tokio::try_join!(proffer(&masters, &drain), restore_meanwhile)?;
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(!output.status.success(), "{message}");
+    cluster.stop().await?;
+    Ok(message)
 }
 
 async fn launch(framework: &mut TestFramework, task: Task) -> anyhow::Result<TaskId> {
