@@ -9,6 +9,7 @@ use proffer_task_spec::offer_constraints::{role_constraints, role_constraints_wi
 use super::{Message, Services, task};
 use crate::claims::{Claim, fixed_ports};
 use crate::fit::{fits_in_place, growth};
+use crate::inventory::Inventory;
 use crate::placement::volume_affinity;
 use crate::plan::{Input, InstanceId, Service};
 use crate::spec::{Constraint, Operator, ServiceSpec};
@@ -150,6 +151,9 @@ impl Services {
                 None => unplaced += 1,
             }
         }
-        self.add_unplaced(demand, service, unplaced, unplaced);
+        // While volumes may be on an unknown agent, every offer is declined. The master would blame the offered agents.
+        if !service.spec.is_stateful() || self.inventory.as_deref().is_some_and(Inventory::is_complete) {
+            self.add_unplaced(demand, service, unplaced, unplaced);
+        }
     }
 }

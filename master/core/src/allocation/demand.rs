@@ -106,6 +106,9 @@ pub(crate) fn unmet_shapes(allocation: &Allocation, framework_role: FrameworkRol
 }
 
 pub(crate) fn replace(allocation: &mut Allocation, slot: FrameworkSlot, requests: Vec<(Arc<Request>, u32)>) {
+    for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
+        allocation.waiting.declines.forget_withdrawn(*framework_role, &requests);
+    }
     allocation.waiting.set_declaring(slot, !requests.is_empty());
     allocation.framework_allocations[slot].demand = (!requests.is_empty()).then_some(Demand { requests });
     framework_roles::refresh_preferences(allocation, slot);

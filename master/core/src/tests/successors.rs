@@ -236,6 +236,49 @@ fn a_guarantee_preempts_the_newest_tasks_that_allow_it() {
     );
 }
 
+/// Batch tasks were preempted for `shop`, which has declined their agent. New batch tasks have filled it again.
+fn after_a_declined_preemption() -> Script {
+    let mut script = after_a_lost_host("web=cpus,2/", ["t1", "preemptible2", "preemptible3"]);
+    has(script.wait(12), "kill");
+    decline_and_refill(&mut script, 1, [2, 3]);
+    script
+}
+
+/// Reports that two tasks were killed, declines their resources, and launches the next two tasks on them.
+fn decline_and_refill(script: &mut Script, offer: usize, killed: [usize; 2]) {
+    let updates = killed.map(|task| format!("a2 updates f2/preemptible{task} KILLED #{task}"));
+    has(
+        script.run(&[&updates[0], &updates[1]]),
+        &format!("f1 <- offers o{offer} a2 cpus:2"),
+    );
+    // The unused guarantee would keep the resources free.
+    script.run(&["f2 suppresses", "operator quotas web=/"]);
+    script.run(&[&format!("f1 declines o{offer}")]);
+    for task in killed.map(|task| task + 2) {
+        script.run(&[&format!("f2 gangs g{task} preemptible{task}:cpus,1@a2")]);
+    }
+    script.run(&["operator quotas web=cpus,2/"]);
+}
+
+#[test]
+fn an_agent_counts_as_unsuitable_only_after_the_second_decline() {
+    let mut script = after_a_declined_preemption();
+    has(script.wait(25), "kill");
+    decline_and_refill(&mut script, 2, [4, 5]);
+    lacks(script.wait(290), "kill");
+    has(script.wait(30), "kill");
+}
+
+#[test]
+fn the_declines_of_a_withdrawn_request_do_not_count_against_the_next_one() {
+    let mut script = after_a_declined_preemption();
+    has(script.wait(25), "kill");
+    decline_and_refill(&mut script, 2, [4, 5]);
+    script.run(&["f1 requests cpus,1/workload:other"]);
+    script.run(&RESTART);
+    has(script.wait(12), "kill");
+}
+
 #[test]
 fn nothing_is_preempted_in_vain_or_beyond_a_guarantee() {
     let all = ["preemptible1", "preemptible2", "preemptible3"];

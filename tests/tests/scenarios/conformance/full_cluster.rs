@@ -306,3 +306,32 @@ async fn a_guarantee_outlives_the_host_on_which_it_was_used() -> anyhow::Result<
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
+async fn a_guarantee_preempts_on_an_agent_that_the_scheduler_has_declined_for_a_moment() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut full = FullCluster::start("full_replace", Kind::Services, 1).await?;
+    let fields = json!({
+        "cpus": 0.5, "instances": 2, "constraints": [["@agent", "UNIQUE"]],
+        "volumes": [{"persistent": {"size": 8}, "path": "data"}],
+    });
+    let mut old = full.deploy(2, fields).await?;
+    old.retain(|task| task.task_id.value.starts_with("shop.0."));
+    let agent = &old[0].agent_id.value;
+
+    // The scheduler declines a reactivated agent until it has listed the agents again, so a batch task takes the room.
+    administer(&full.masters, &["agents", "deactivate", agent]).await?;
+    full.kill(&old[0]).await?;
+    until("the scheduler to notice the deactivation", async || {
+        Ok(full.run("service show shop").await?.contains("deactivated"))
+    })
+    .await?;
+    full.run("service replace shop.0 --destroy-volumes").await?;
+    administer(&full.masters, &["agents", "reactivate", agent]).await?;
+    full.until_full().await?;
+
+    administer(&full.masters, &["quota", "set", "services", "--guarantee", "cpus:1"]).await?;
+    full.replaced(&old, 2).await?;
+    full.stop().await
+}

@@ -23,8 +23,11 @@ use crate::state::time::Timestamp;
 /// The first pause of a request with an id or a vacancy after an unused offer. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The time for which an unused offer is remembered. Meanwhile a plain request holds nothing on that agent, which may
-/// violate a constraint that the master does not know.
+/// The time for which a plain request holds nothing on an agent after the first unused offer. Its scheduler may only have
+/// postponed the decision.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The time for which an unused offer is remembered. After the second one, a plain request holds nothing on that agent
+/// for this long, because the agent may violate a constraint that the master does not know.
 const MEMORY: Duration = Duration::from_secs(300);
 
 /// The purpose of a dedicated offer.
@@ -192,10 +195,17 @@ pub(crate) struct Declines {
 #[derive(Debug)]
 struct Backoff {
     request: Arc<Request>,
-    /// The time of the last unused offer of each agent.
-    agents: BTreeMap<AgentSlot, Timestamp>,
+    agents: BTreeMap<AgentSlot, Decline>,
     last: Timestamp,
     pause: Duration,
+}
+
+/// The last unused offer of an agent.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Decline {
+    at: Timestamp,
+    /// True if the agent counts as unsuitable. A plain request must decline it twice for that.
+    pub(super) is_final: bool,
 }
 
 impl Declines {
@@ -229,10 +239,18 @@ impl Declines {
     fn record(&mut self, framework_role: FrameworkRoleSlot, request: &Arc<Request>, agent: AgentSlot, now: Timestamp) {
         let backoffs = self.backoffs.entry(framework_role).or_default();
         backoffs.retain(|backoff| now.since(backoff.last) < MEMORY);
-        let Some(backoff) = backoffs.iter_mut().find(|backoff| backoff.request.is_same(request)) else {
+        let backoff = backoffs.iter_mut().find(|backoff| backoff.request.is_same(request));
+        let is_repeated = backoff
+            .as_ref()
+            .is_some_and(|backoff| backoff.agents.contains_key(&agent));
+        let decline = Decline {
+            at: now,
+            is_final: is_repeated || request.id.is_some(),
+        };
+        let Some(backoff) = backoff else {
             return backoffs.push(Backoff {
                 request: request.clone(),
-                agents: BTreeMap::from([(agent, now)]),
+                agents: BTreeMap::from([(agent, decline)]),
                 last: now,
                 pause: PAUSE_MIN,
             });
@@ -242,7 +260,7 @@ impl Declines {
             backoff.pause = PAUSE_MAX.min(2 * backoff.pause);
         }
         (backoff.request, backoff.last) = (request.clone(), now);
-        backoff.agents.insert(agent, now);
+        backoff.agents.insert(agent, decline);
     }
 
     /// Returns the agents that a request avoids, or `None` while it is paused altogether, as a gang is.
@@ -261,15 +279,19 @@ impl Declines {
         let Some(backoff) = backoffs.find(is_unchanged) else {
             return Some(BTreeSet::new());
         };
-        let period = if request.id.is_some() || is_successor {
-            backoff.pause
-        } else {
-            MEMORY
+        let period = |decline: &Decline| {
+            if request.id.is_some() || is_successor {
+                backoff.pause
+            } else if decline.is_final {
+                MEMORY
+            } else {
+                RETRY_DELAY
+            }
         };
         let recent = backoff
             .agents
             .iter()
-            .filter(|(_, time)| now.0.abs_diff(time.0) < period.as_millis() as u64);
+            .filter(|(_, decline)| now.0.abs_diff(decline.at.0) < period(decline).as_millis() as u64);
         let agents: BTreeSet<AgentSlot> = recent.map(|(agent, _)| *agent).collect();
         (!request.is_gang || agents.is_empty()).then_some(agents)
     }
@@ -280,10 +302,18 @@ impl Declines {
         framework_role: FrameworkRoleSlot,
         request: &Request,
         now: Timestamp,
-    ) -> BTreeSet<AgentSlot> {
+    ) -> BTreeMap<AgentSlot, Decline> {
         let backoffs = self.backoffs.get(&framework_role).into_iter().flatten();
         let own = backoffs.filter(|backoff| backoff.request.is_same(request) && now.since(backoff.last) < MEMORY);
-        own.flat_map(|backoff| backoff.agents.keys().copied()).collect()
+        own.flat_map(|backoff| backoff.agents.clone()).collect()
+    }
+
+    /// Ends the backoffs of the plain requests that are no longer `declared`. A later one is for another task.
+    pub(crate) fn forget_withdrawn(&mut self, framework_role: FrameworkRoleSlot, declared: &[(Arc<Request>, u32)]) {
+        if let Some(backoffs) = self.backoffs.get_mut(&framework_role) {
+            let is_declared = |request: &Request| declared.iter().any(|(other, _)| other.is_same(request));
+            backoffs.retain(|backoff| backoff.request.id.is_some() || is_declared(&backoff.request));
+        }
     }
 
     /// Ends the backoff of a workload, because a task has left it a place that suits it.

@@ -36,6 +36,8 @@ struct Candidate {
     available: ResourceVector,
     /// The preemptible tasks, best victim first.
     tasks: Vec<TaskSlot>,
+    /// True if the waiter has declined the agent once, which makes it the last choice.
+    was_declined: bool,
 }
 
 impl Pass<'_, '_> {
@@ -75,7 +77,8 @@ impl Pass<'_, '_> {
                 let (tasks, available) = candidate.make_room(self.allocation, &guaranteed, &victims);
                 available.contains(member).then_some((*agent, tasks, available))
             });
-            let cheapest = options.min_by_key(|(_, tasks, _)| cost(self.allocation, tasks));
+            let cheapest =
+                options.min_by_key(|(agent, tasks, _)| (candidates[agent].was_declined, cost(self.allocation, tasks)));
             let Some((agent, tasks, mut available)) = cheapest else {
                 break;
             };
@@ -118,7 +121,7 @@ impl Pass<'_, '_> {
 
         for agent in self.agents.iter().copied() {
             let is_usable = waiter.classes[0].may_run_on(agent) && waiter.accepts(allocation, agent, now);
-            if !is_usable || declined.contains(&agent) {
+            if !is_usable || declined.get(&agent).is_some_and(|decline| decline.is_final) {
                 continue;
             }
             let timeline = self.timelines.get(allocation, waiter, agent, now);
@@ -134,7 +137,15 @@ impl Pass<'_, '_> {
                 task.is_preemptible && task.will_free_resources() && task.backfill.is_none() && !ends_soon
             });
             tasks.sort_by_key(|task| cost(allocation, &[*task]));
-            candidates.insert(agent, Candidate { available, tasks });
+            let was_declined = declined.contains_key(&agent);
+            candidates.insert(
+                agent,
+                Candidate {
+                    available,
+                    tasks,
+                    was_declined,
+                },
+            );
         }
         candidates
     }
