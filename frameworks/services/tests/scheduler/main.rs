@@ -444,7 +444,7 @@ async fn an_agent_on_which_an_instance_failed_is_the_last_resort() {
 }
 
 #[tokio::test]
-async fn a_new_instance_with_volumes_is_declared_with_their_disk() {
+async fn a_new_instance_with_volumes_is_declared_with_their_disk_once_the_agents_are_known() {
     let mut master = FakeMaster::start().await;
     let directory = tempfile::tempdir().unwrap();
     let services = run(Config::new(master.masters(), directory.path())).await.unwrap();
@@ -455,6 +455,15 @@ async fn a_new_instance_with_volumes_is_declared_with_their_disk() {
         .put(ServiceSpec::from_yaml(spec).unwrap())
         .await
         .unwrap();
+    master.call(call::Type::Revive).await;
+    let calls = master.calls_so_far(call::Type::Request);
+    let mut early = calls.iter().flat_map(|call| &call.request.as_ref().unwrap().requests);
+    assert!(
+        early.all(|request| request.resources.iter().all(|resource| resource.name != "disk")),
+        "{calls:?}"
+    );
+
+    adoption::list_agents(&master, vec![adoption::agent("a1", &[])]);
     let mut amounts = Vec::new();
     while !amounts.contains(&("disk".to_owned(), 8.0)) {
         let requests = master.call(call::Type::Request).await.request.unwrap().requests;
