@@ -3,9 +3,9 @@
 use std::io::{IsTerminal as _, Write as _};
 
 use proffer_proto::permissions::framework_roles;
+use proffer_proto::v1::FrameworkId;
 use proffer_proto::v1::master::response::GetFrameworks;
 use proffer_proto::v1::master::response::get_frameworks::Framework;
-use proffer_proto::v1::{FrameworkId, FrameworkInfo};
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
@@ -105,15 +105,30 @@ fn confirm(question: &str) -> Result<(), Failure> {
 
 /// Resolves a framework id, name or id prefix.
 pub(crate) fn find(frameworks: &GetFrameworks, text: &str) -> Result<Option<FrameworkId>, Failure> {
-    let infos = || frameworks.frameworks.iter().map(|framework| &framework.framework_info);
-    let id_of = |info: &FrameworkInfo| info.id.clone().unwrap_or_default();
-    if let Some(exact) = infos().find(|info| id_of(info).value == text) {
-        return Ok(Some(id_of(exact)));
+    match find_exact(frameworks, text)? {
+        None if !text.is_empty() => find_only(frameworks, text, |id, _| id.starts_with(text)),
+        found => Ok(found),
     }
-    let mut matching: Vec<FrameworkId> = infos().filter(|info| info.name == text).map(id_of).collect();
-    if matching.is_empty() && !text.is_empty() {
-        matching = infos().map(id_of).filter(|id| id.value.starts_with(text)).collect();
+}
+
+/// Resolves a whole framework id or a name.
+pub(crate) fn find_exact(frameworks: &GetFrameworks, text: &str) -> Result<Option<FrameworkId>, Failure> {
+    match find_only(frameworks, text, |id, _| id == text)? {
+        None => find_only(frameworks, text, |_, name| name == text),
+        found => Ok(found),
     }
+}
+
+/// Returns the framework whose id and name match. Several matches are an error.
+fn find_only(
+    frameworks: &GetFrameworks,
+    text: &str,
+    is_match: impl Fn(&str, &str) -> bool,
+) -> Result<Option<FrameworkId>, Failure> {
+    let infos = frameworks.frameworks.iter().map(|framework| &framework.framework_info);
+    let matching: Vec<FrameworkId> = infos
+        .filter_map(|info| info.id.clone().filter(|id| is_match(&id.value, &info.name)))
+        .collect();
     match &matching[..] {
         [] => Ok(None),
         [id] => Ok(Some(id.clone())),

@@ -13,9 +13,7 @@ use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
 use super::{ClusterArgs, OrFail, OutputArgs, frameworks, warn_incomplete};
-use crate::exit::Failure;
-#[cfg(any(feature = "services", feature = "jobs", feature = "streaming"))]
-use crate::exit::FailureKind;
+use crate::exit::{Failure, FailureKind};
 use crate::output::{self, columns, dash_if_empty};
 
 /// Arguments of `proffer why`.
@@ -57,18 +55,25 @@ columns!(row: ReasonRow {
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let listed = operator.get_frameworks().await.or_fail(cluster)?;
-    let framework = frameworks::find(&listed, &args.target)?;
+    // Whole names come before prefixes: in some clusters, every framework id begins with a name such as `db`.
+    let mut framework = frameworks::find_exact(&listed, &args.target)?;
+    if framework.is_none() {
+        let roles = operator.get_roles().await.or_fail(cluster)?;
+        if !roles.iter().any(|role| role.name == args.target) {
+            framework = match workload(cluster, output, &args.target).await {
+                Err(failure) if failure.kind != FailureKind::Failed => {
+                    Some(frameworks::find(&listed, &args.target)?.ok_or(failure)?)
+                }
+                explained => return explained,
+            };
+        }
+    }
     let role = match &framework {
         Some(_) => args.role.clone(),
         None => Some(args.target.clone()),
     };
+    #[cfg(feature = "services")]
     let is_role = framework.is_none();
-    if is_role {
-        let roles = operator.get_roles().await.or_fail(cluster)?;
-        if !roles.iter().any(|role| role.name == args.target) {
-            return workload(cluster, output, &args.target).await;
-        }
-    }
     let explained = operator.explain(framework, role).await.or_fail(cluster)?;
     let rows: Vec<ReasonRow> = explained.claims.iter().flat_map(rows).collect();
     output::print(output.output, &rows)?;

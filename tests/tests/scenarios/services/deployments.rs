@@ -168,6 +168,22 @@ async fn why_explains_a_service_that_is_named_like_its_role() -> anyhow::Result<
     teams.stop().await
 }
 
+#[tokio::test]
+#[ignore = "run by .ci/run services"]
+async fn why_prefers_the_name_of_a_service_to_the_prefix_of_a_framework_id() -> anyhow::Result<()> {
+    require_isolation!();
+    let teams = start("deployment-id-prefix").await?;
+    let listed: Value = serde_json::from_str(&teams.a.succeed(&["frameworks", "-o", "json"]).await?)?;
+    let prefix = &listed[0]["id"].as_str().context("a framework")?[..6];
+    let file = service(&teams, prefix, &json!({"command": "exec sleep 1000", "cpus": 512}))?;
+    teams.a.succeed(&["service", "run", &file]).await?;
+    let instance = format!("{prefix}.0");
+    let is_explained = async || Ok(teams.a.run(&["why", prefix]).await?.text().contains(&instance));
+    until("the reason", is_explained).await?;
+    teams.a.succeed(&["why", &prefix[..5]]).await?;
+    teams.stop().await
+}
+
 /// An HTTPS server that accepts only requests with the right `Host` and `Authorization`.
 const GUARDED_SERVER: &str = r#"
 import http.server, os, ssl
