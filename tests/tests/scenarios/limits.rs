@@ -151,16 +151,16 @@ async fn input_past_a_limit_is_refused_within_the_promised_cost() -> anyhow::Res
     calls_over_grpc(&teams, &master).await?;
     specifications(&teams, &services, &streaming).await?;
     let service = |id: &str| (format!("PUT /v1/services/{id}"), json!({"id": id, "command": "true"}));
-    patterns_and_problems(&teams, &services, service).await?;
+    patterns_and_problems(&teams, &services, service, ["service", "rm"]).await?;
     let job = |name: &str| ("POST /v1/jobs".to_owned(), json!({"name": name, "command": "true"}));
-    patterns_and_problems(&teams, &jobs, job).await?;
+    patterns_and_problems(&teams, &jobs, job, ["job", "cancel"]).await?;
     let stream = |name: &str| {
         (
             format!("PUT /v1/jobs/{name}"),
             json!({"name": name, "program": ["true"]}),
         )
     };
-    patterns_and_problems(&teams, &streaming, stream).await?;
+    patterns_and_problems(&teams, &streaming, stream, ["stream", "rm"]).await?;
     let mut framework = descriptions(&teams, &master).await?;
     while let Some(closed) = half_open.join_next().await {
         closed??;
@@ -316,11 +316,12 @@ async fn specifications(teams: &Teams, services: &Server, streaming: &Server) ->
 }
 
 /// Sends the costliest regular expressions and lists of problems, and those just below the limits. `valid` returns the
-/// request and a valid specification for a name.
+/// request and a valid specification for a name. The command `remove` ends an accepted workload.
 async fn patterns_and_problems(
     teams: &Teams,
     server: &Server,
     valid: impl Fn(&str) -> (String, Value),
+    remove: [&str; 2],
 ) -> anyhow::Result<()> {
     let like = |count: usize, pattern: &dyn Fn(usize) -> String| {
         let constraints = (0..count).map(|number| json!(["hostname", "LIKE", pattern(number)]));
@@ -362,13 +363,18 @@ async fn patterns_and_problems(
         ),
     ];
     for (number, (what, fields, expected)) in cases.into_iter().enumerate() {
-        let (request, mut spec) = valid(&format!("picky-{number}"));
+        let workload = format!("picky-{number}");
+        let (request, mut spec) = valid(&workload);
         for (name, value) in fields.as_object().into_iter().flatten() {
             spec[name] = value.clone();
         }
         let body = spec.to_string();
         let sent = server.send(token(&teams.a), &request, JSON, body.as_bytes());
         server.responds(what, &expected, 128 << 10, sent).await?;
+        if expected[0] == accepted {
+            // No agent matches it. While it waits, the master may rescind the unanswered offers of the later steps.
+            teams.a.succeed(&[remove[0], remove[1], &workload]).await?;
+        }
     }
     Ok(())
 }
