@@ -5,7 +5,9 @@ use std::path::Path;
 
 use proffer_network::{HOST_ADDRESS, Networks, Origin, Protocol, Request, Settings};
 
-use crate::host::{HOST, address, ask, ask_udp, inside, ip, is_silent, on_host, port, run, serve, wait_until, wanted};
+use crate::host::{
+    HOST, TIMEOUT, address, ask, ask_udp, inside, ip, is_silent, on_host, port, run, serve, wait_until, wanted,
+};
 use crate::log;
 
 #[test]
@@ -246,12 +248,13 @@ fn generated_files_have_the_containers_name() {
             "{resolver}"
         );
         let server = UdpSocket::bind("127.0.0.1:8053").unwrap();
+        server.set_read_timeout(Some(TIMEOUT)).unwrap();
         std::thread::spawn(move || {
             let mut question = [0; 64];
-            let (length, from) = server.recv_from(&mut question).unwrap();
-            server
-                .send_to(&[&question[..length], b"an answer"].concat(), from)
-                .unwrap();
+            // The kernel activates a new link asynchronously, and drops the answers until then.
+            while let Ok((length, from)) = server.recv_from(&mut question) {
+                let _ = server.send_to(&[&question[..length], b"an answer"].concat(), from);
+            }
         });
         let asked = inside(&web.namespace, || {
             ask_udp(&UdpSocket::bind("0.0.0.0:0").unwrap(), &format!("{HOST_ADDRESS}:53"))
