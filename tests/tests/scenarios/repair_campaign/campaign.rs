@@ -13,6 +13,13 @@ use super::retry;
 use super::workload::{Probe, Workload};
 use crate::systemd::page::Shell as _;
 
+/// A restore may hold the backlog: its scheduler kills the replaced tasks of an agent that returns from a partition, and
+/// afterwards cannot tell such a kill from a cancellation.
+pub(super) const HELD_BACKLOG: Cause = Cause {
+    kinds: &["restored"],
+    name: "jobs/lab/backlog",
+};
+
 /// SplitMix64.
 #[derive(Debug)]
 pub(super) struct Random(pub(super) u64);
@@ -216,9 +223,21 @@ impl Campaign<'_> {
             ensure!(is_active, "the agents are {agents:?}");
             let volumes = self.cluster.list("proffer volumes ls")?;
             ensure!(volumes.len() == 4, "four instances have the volumes {volumes:?}");
-            self.status()?.ensure_healthy()?;
+            let status = self.status()?;
+            self.release_backlog(&status)?;
+            status.ensure_healthy()?;
             self.workload.discover(self.cluster)
         })
+    }
+
+    /// Follows the printed remedy if a restore in the current action has held the backlog.
+    fn release_backlog(&self, status: &Status) -> anyhow::Result<()> {
+        let is_expected = self.causes.lock().unwrap().contains(&HELD_BACKLOG);
+        if is_expected && let Ok(finding) = status.finding(HELD_BACKLOG) {
+            let remedy = health::remedy(&finding, "proffer masters accept-backup", &[])?;
+            self.cluster.operate(&remedy)?;
+        }
+        Ok(())
     }
 
     fn ensure_no_panic(&self) -> anyhow::Result<()> {

@@ -16,7 +16,7 @@ const UNHEALTHY: i32 = 7;
 const NO_MASTER: i32 = 3;
 
 /// The findings that explain a fault: one of these kinds, about this object. An empty name matches every object.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Cause {
     pub(super) kinds: &'static [&'static str],
     pub(super) name: &'static str,

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 
-use crate::repair_campaign::campaign::{BackupMarks, Campaign};
+use crate::repair_campaign::campaign::{BackupMarks, Campaign, HELD_BACKLOG};
 use crate::repair_campaign::cluster::{CLIENT, HOSTS, SCHEDULERS, text};
 use crate::repair_campaign::retry;
 use crate::repair_campaign::workload::Probe;
@@ -86,6 +86,7 @@ fn restore_newest(campaign: &mut Campaign<'_>, stopped_units: &[String]) -> anyh
     let backup = campaign.backup.expect("a backup was taken");
     let lost = workload.mark(Probe::Registry) - backup.registry;
     campaign.cause(&["no-leader"], "");
+    campaign.cause(HELD_BACKLOG.kinds, HELD_BACKLOG.name);
     let mut page = Page::parse(cluster, PAGE);
     page.run("1. ")?;
     workload.destroy_since(Probe::Registry, backup.registry);
