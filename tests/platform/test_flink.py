@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from collections import Counter
 from contextlib import suppress
+from http.client import RemoteDisconnected
 from pathlib import Path
 from urllib.error import URLError
 from urllib.request import ProxyHandler, build_opener
@@ -141,6 +142,13 @@ def mapped_files(task):
     raise LookupError(f"task {task} has no JVM")
 
 
+def extra_metrics(host):
+    """Returns nothing if Flink closes the connection without a response."""
+    with suppress(RemoteDisconnected), OPENER.open(f"http://{host}:9249/metrics", timeout=60) as response:
+        return response.read()
+    return b""
+
+
 def assert_hidden(site, secret):
     """Checks the specifications, the command lines, and the files of the tasks."""
     assert secret not in site.run("package", "upgrade", "flink", "--print") + site.run("package", "show", "flink")
@@ -221,8 +229,7 @@ def test_job_on_s3_continues_exactly_once_over_lost_hosts_and_an_upgrade(start_s
     flink.submit(jar)
     assert "flink_jobmanager_numRunningJobs" in site.scrape("flink", count=1)
     assert "flink_taskmanager_job_task_numRecordsIn" in site.scrape("flink-taskmanager", count=2)
-    with OPENER.open(f"http://{taskmanagers[0].host}:9249/metrics", timeout=60) as response:
-        assert b"flink_taskmanager" in response.read()
+    wait_for("the metrics of the extra reporter", lambda: b"flink_taskmanager" in extra_metrics(taskmanagers[0].host))
 
     def lose_jobmanager():
         (old,) = site.instances("flink")
