@@ -139,8 +139,8 @@ pub(crate) struct AcceptedTask<'a> {
     pub(crate) offered_for: Option<&'a Request>,
 }
 
-/// Counts a task against the request that its label names, or else that its offer was made for, or else the first one
-/// that fits into it.
+/// Counts a task against the request that its label names, or else that its offer was made for, or else that of its
+/// workload, or else the first one that fits into it.
 pub(crate) fn record_launch(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, task: &AcceptedTask<'_>) {
     let FrameworkRole { framework, role, .. } = &allocation.base.framework_roles[framework_role];
     let framework = *framework;
@@ -157,20 +157,21 @@ pub(crate) fn record_launch(allocation: &mut Allocation, framework_role: Framewo
     };
     let id = output_labels::task_label(task.info, demand::REQUEST);
     let id = id.or_else(|| task.offered_for?.id.as_deref());
+    let workload = demand::workload(task.info.labels.as_ref());
+    let is_open = |(request, count): &(Arc<Request>, u32)| *count > 0 && request.is_for(role) && !request.is_any_offers;
+    let has_own_request = id.is_none()
+        && workload.is_some()
+        && (demand.requests.iter()).any(|entry| entry.0.workload.as_deref() == workload && is_open(entry));
     let is_match = |request: &Request| match id {
-        _ if request.is_any_offers => false,
         Some(id) => request.id.as_deref() == Some(id),
-        None if request.workload.is_some() => {
-            request.workload.as_deref() == demand::workload(task.info.labels.as_ref())
-        }
+        None if has_own_request || request.workload.is_some() => request.workload.as_deref() == workload,
         None => {
             request.shape.agent.is_none_or(|pinned| Some(pinned) == task.agent)
                 && launched.contains(&request.quantities)
         }
     };
     let mut requests = demand.requests.iter_mut();
-    if let Some((_, count)) = requests.find(|(request, count)| *count > 0 && request.is_for(role) && is_match(request))
-    {
+    if let Some((_, count)) = requests.find(|entry| is_open(entry) && is_match(&entry.0)) {
         *count -= 1;
         if *count == 0 {
             framework_roles::refresh_preferences(allocation, framework);

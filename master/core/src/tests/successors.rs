@@ -236,6 +236,42 @@ fn a_guarantee_preempts_the_newest_tasks_that_allow_it() {
     );
 }
 
+#[test]
+fn an_offer_of_an_agent_that_a_request_avoids_does_not_delay_its_preemption() {
+    let mut script = Script::new(&[
+        "a1 registers cpus:2;mem:1024",
+        "a2 registers cpus:2;mem:1024",
+        "f1 requests cpus,2/workload:shop/size:1 role=web",
+        "f2 gangs g1 preemptible1:cpus,2@a2",
+        "operator quotas web=cpus,4/",
+    ]);
+    has(
+        script.run(&["f1 requests cpus,2/workload:shop/avoid:a1 cpus,1/any", "f1 revives"]),
+        "f1 <- offers o1 a1",
+    );
+    has(script.wait(12), "kill");
+}
+
+#[test]
+fn a_restart_of_one_workload_does_not_delay_the_preemption_for_an_earlier_request() {
+    const EARLIER: &str = "f1 requests cpus,2/avoid:a1";
+    let mut script = Script::new(&[
+        "a1 registers cpus:2;mem:1024",
+        "a2 registers cpus:2;mem:1024",
+        "f1 requests cpus,2/workload:shop/size:1 role=web",
+        "f1 gangs g1 shop1:cpus,2@a1",
+        "f2 gangs g2 preemptible1:cpus,2@a2",
+        "operator quotas web=cpus,4/",
+        EARLIER,
+        "f1 revives",
+    ]);
+    lacks(script.wait(6), "kill");
+    script.run(&CRASH);
+    has(script.run(&[&format!("{EARLIER} cpus,2/workload:shop")]), "for shop");
+    script.run(&["f1 accepts o1 launch=shop2:cpus,2", EARLIER]);
+    has(script.wait(6), "kill");
+}
+
 /// Batch tasks were preempted for `shop`, which has declined their agent. New batch tasks have filled it again.
 fn after_a_declined_preemption() -> Script {
     let mut script = after_a_lost_host("web=cpus,2/", ["t1", "preemptible2", "preemptible3"]);

@@ -335,3 +335,32 @@ async fn a_guarantee_preempts_on_an_agent_that_the_scheduler_has_declined_for_a_
     full.replaced(&old, 2).await?;
     full.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
+async fn a_guarantee_preempts_for_a_new_member_while_another_one_keeps_crashing() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut full = FullCluster::start("full_crash_loop", Kind::Services, 1).await?;
+    let fields = json!({
+        "cpus": 0.5, "constraints": [["@agent", "UNIQUE"]], "volumes": [{"persistent": {"size": 8}, "path": "data"}],
+        "backoff": {"initial_ms": 10, "max_ms": 500},
+    });
+    let first = full.deploy(1, fields).await?.remove(0);
+
+    // The guarantee keeps room beside the first member, which is offered with each restart but useless to the second.
+    administer(&full.masters, &["quota", "set", "services", "--guarantee", "cpus:1.5"]).await?;
+    let mut neighbours = full.running(BACKLOG).await;
+    neighbours.retain(|task| task.agent_id == first.agent_id);
+    full.kill(&neighbours[0]).await?;
+    full.run("service scale shop 2").await?;
+
+    until("the second member", async || {
+        for task in full.running("shop.0.").await {
+            // The task may have terminated already.
+            proffer(&full.masters, &["kill", &task.task_id.value]).await?;
+        }
+        Ok(!full.running("shop.1.").await.is_empty())
+    })
+    .await?;
+    full.stop().await
+}

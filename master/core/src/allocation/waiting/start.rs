@@ -149,7 +149,10 @@ impl Pass<'_, '_> {
             allocator.amounts(&usable).quotient(&class.amounts).min(wanted)
         };
         let offers = self.allocation.offers_to(waiter.framework).filter(|offer| {
-            offer.framework_role == waiter.framework_role && offer.dedication.is_none() && class.may_run_on(offer.agent)
+            offer.framework_role == waiter.framework_role
+                && offer.dedication.is_none()
+                && class.may_run_on(offer.agent)
+                && waiter.accepts(self.allocation, offer.agent, self.step.now)
         });
         let mut count: usize = offers.map(|offer| fitting(&offer.resources)).sum();
         self.timelines.work += self.allocation.framework_allocations[waiter.framework].offers.len();
