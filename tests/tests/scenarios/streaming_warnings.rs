@@ -81,5 +81,6 @@ async fn a_job_is_reported_before_it_runs_out_of_memory() -> anyhow::Result<()> 
         steps.any(|step| step["name"] == "totals" && step["rows_in"] == 2),
         "{job:#}"
     );
-    jobs.stop().await
+    jobs.stop().await?;
+    cluster.stop().await
 }

@@ -297,5 +297,6 @@ async fn late_rows_and_a_blocked_drain_are_reported_and_repaired() -> anyhow::Re
     stream(&jobs, 0, "restart job --wait 60").await?;
     stream(&jobs, 0, "drain job --wait 60").await?;
     assert_eq!(column(&jobs.directory.join("totals"), "n")?.into_iter().max(), Some(68));
-    jobs.stop().await
+    jobs.stop().await?;
+    cluster.stop().await
 }
