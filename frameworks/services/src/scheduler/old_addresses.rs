@@ -42,12 +42,13 @@ impl Services {
     pub(super) fn check_addresses(&mut self, context: &mut Context<Message>) {
         let (mut found, mut unrecorded, mut inputs) = (OldAddresses::new(), BTreeMap::new(), Vec::new());
         for (id, service) in self.plan.services() {
-            let policy = service.spec.on_address_change;
-            let sources = service.references().held.iter().filter(|_| context.is_connected());
+            let restarts = service.spec.on_address_change == OnAddressChange::Restart;
+            let sources = watched_sources(service).filter(|_| context.is_connected());
             let mut task_ids = BTreeSet::new();
-            for (source, used) in sources.filter(|_| policy != OnAddressChange::Ignore) {
-                for (task_id, old) in self.old_addresses_of(service, source, *used, &mut unrecorded) {
-                    let is_due = old.is_settled && !old.is_cyclic && policy == OnAddressChange::Restart;
+            for (source, used) in sources {
+                let assume = |task: &Launch| self.assume_current_addresses(service, source, task, &mut unrecorded);
+                for (task_id, old) in self.old_addresses_of(service, source, *used, assume) {
+                    let is_due = old.is_settled && !old.is_cyclic && restarts;
                     if is_due && self.check_bounds(&service.spec).is_ok() {
                         task_ids.insert(task_id.clone());
                     }
@@ -73,14 +74,28 @@ impl Services {
         }
     }
 
+    /// Adds the current addresses of a source to the entry of a task in `unrecorded`.
+    fn assume_current_addresses(
+        &self,
+        service: &Service,
+        source: &AddressSource,
+        task: &Launch,
+        unrecorded: &mut BTreeMap<String, Launch>,
+    ) {
+        let values = self.shared_values(service, &[task]);
+        let mut current = values.with_context(task, |context| service.references().held_by(context));
+        let launch = unrecorded.entry(task.task_id.clone()).or_insert_with(|| task.clone());
+        launch.addresses.extend(current.remove_entry(&source.to_string()));
+    }
+
     /// The tasks of a service whose addresses from one source are old. A task that an older release launched has no
-    /// record of them. It is assumed to hold the current ones, and is added to `unrecorded`.
+    /// record of them, and is passed to `on_unrecorded`.
     fn old_addresses_of(
         &self,
         service: &Service,
         source: &AddressSource,
         used: AddressUse,
-        unrecorded: &mut BTreeMap<String, Launch>,
+        mut on_unrecorded: impl FnMut(&Launch),
     ) -> OldAddresses {
         let mut found = OldAddresses::new();
         let Some(valid) = self.valid_addresses(service, source, used) else {
@@ -97,10 +112,7 @@ impl Services {
         let tasks = slots.filter_map(|slot| slot.task.as_ref());
         for task in tasks.filter(|task| task.version == service.instance_version) {
             let Some(held) = task.addresses.get(&key) else {
-                let values = self.shared_values(service, &[task]);
-                let mut current = values.with_context(task, |context| service.references().held_by(context));
-                let launch = unrecorded.entry(task.task_id.clone()).or_insert_with(|| task.clone());
-                launch.addresses.extend(current.remove_entry(&key));
+                on_unrecorded(task);
                 continue;
             };
             let has_valid = held.iter().any(|address| valid.contains(used.part_of(address)));
@@ -196,13 +208,18 @@ impl Services {
         false
     }
 
-    pub(super) fn explain_old_addresses(&self, status: &mut ServiceStatus) {
+    pub(super) fn explain_old_addresses(&self, service: &Service, status: &mut ServiceStatus) {
+        // `check_addresses` runs only periodically. A client that has seen a service become ready at a new address must
+        // not find its dependents up to date in the meantime.
+        let current: OldAddresses = watched_sources(service)
+            .flat_map(|(source, used)| self.old_addresses_of(service, source, *used, |_| {}))
+            .collect();
         let id = &status.spec.id;
         for instance in &mut status.instances {
             let old = instance
                 .task_id
                 .as_ref()
-                .and_then(|task_id| self.old_addresses.get(task_id));
+                .and_then(|task_id| self.old_addresses.get(task_id).or(current.get(task_id)));
             let Some(old) = old else { continue };
             let OldAddress { source, address, .. } = old;
             if !old.is_settled {
@@ -231,6 +248,12 @@ impl Services {
             instance.old_address = Some(format!("it has the outdated address {address} for {source}; {remedy}"));
         }
     }
+}
+
+/// The sources of the addresses that the instances hold, unless the service ignores their changes.
+fn watched_sources(service: &Service) -> impl Iterator<Item = (&AddressSource, &AddressUse)> {
+    let is_watched = service.spec.on_address_change != OnAddressChange::Ignore;
+    service.references().held.iter().filter(move |_| is_watched)
 }
 
 /// Returns true if the instances have the same addresses after a restart.

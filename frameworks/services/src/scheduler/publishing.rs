@@ -135,7 +135,7 @@ impl Services {
         self.explain_references(service);
         self.explain_volume_growth(service);
         self.explain_holds(service);
-        self.explain_old_addresses(service);
+        self.explain_old_addresses(planned, service);
         self.attach_verdicts(service);
         Some(status)
     }

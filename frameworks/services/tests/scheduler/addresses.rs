@@ -89,6 +89,25 @@ async fn a_valid_address_causes_no_restart_and_neither_does_a_cycle() {
 }
 
 #[tokio::test]
+async fn a_dependent_is_not_done_once_its_dependency_is_ready_elsewhere() {
+    let mut bench = Bench::start().await;
+    bench.put_fields(DB).await;
+    let db = bench.run_next("a1").await;
+    bench.put_fields(APP).await;
+    bench.run_next("a2").await;
+    let is_done = |catalogue: &Catalogue| !catalogue.services["app"].judge("app").is_pending();
+    bench.await_catalogue(is_done).await;
+
+    bench.report_task(&db, TaskState::TaskLost);
+    let db = bench.run_next("a3").await;
+    let has_moved = |catalogue: &Catalogue| {
+        let instance = &catalogue.services["db"].instances[0];
+        instance.ready && instance.task_id.as_ref() == Some(&db.task_id.value)
+    };
+    assert!(!is_done(&bench.await_catalogue(has_moved).await));
+}
+
+#[tokio::test]
 async fn a_task_without_recorded_addresses_is_assumed_to_hold_the_current_ones() {
     let mut bench = Bench::start().await;
     bench.put_fields(DB).await;
