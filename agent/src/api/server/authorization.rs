@@ -32,7 +32,8 @@ use super::{Api, files, volumes};
 use crate::api::sessions::split_container_id;
 use crate::auth::caller::Caller;
 use crate::auth::exchange::Principal;
-use crate::core::Core;
+use crate::core::{Core, ExecutorName};
+use crate::spec::ContainerId;
 use crate::storage::sandbox::files::owner_of;
 
 /// The prefix of all credentials that the masters issue. The agent token does not have it.
@@ -356,19 +357,27 @@ impl Api {
 
     /// Returns the owner of a container, or of an exec session's parent.
     async fn owner_of_container(&self, id: &WireId) -> Result<CallTarget, Status> {
-        let (container, _) = split_container_id(id)?;
+        let (container, session) = split_container_id(id)?;
         let container = self.pod_task_container(id).unwrap_or(container);
-        let found = self.inspect(move |core| {
-            if let Some((name, ..)) = core.executor_of(&container) {
-                return Some(CallTarget::executor(&name.framework, &name.executor));
-            }
-            let (name, task) = core.tasks().find(|(_, task)| task.container == container)?;
-            let executor = task.executor.as_ref().unwrap_or(&name.task);
-            Some(CallTarget::executor(&name.framework, executor))
-        });
+        let owner = self.inspect(move |core| container_owner(core, &container)).await?;
+        let owner = owner.or_else(|| Some(self.sessions.find(&session?).ok()?.owner.clone()));
         // Only a token for the whole agent covers an unknown container.
-        Ok(found.await?.unwrap_or(CallTarget::Agent))
+        Ok(owner.map_or(CallTarget::Agent, |owner| {
+            CallTarget::executor(&owner.framework, &owner.executor)
+        }))
     }
+}
+
+/// Returns the executor or command task that a container belongs to.
+pub(super) fn container_owner(core: &Core, container: &ContainerId) -> Option<ExecutorName> {
+    if let Some((name, ..)) = core.executor_of(container) {
+        return Some(name.clone());
+    }
+    let (name, task) = core.tasks().find(|(_, task)| task.container == *container)?;
+    Some(ExecutorName {
+        framework: name.framework.clone(),
+        executor: task.executor.as_ref().unwrap_or(&name.task).clone(),
+    })
 }
 
 impl CallerPermissions {

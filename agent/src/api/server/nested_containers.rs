@@ -8,7 +8,7 @@ use proffer_proto::v1::agent::call::Type;
 use proffer_proto::v1::agent::{Call, Response, call};
 use tonic::Status;
 
-use super::authorization::CallerPermissions;
+use super::authorization::{CallerPermissions, container_owner};
 use super::{Api, acquire, missing};
 use crate::api::sessions::{self, OutputStream, SessionId, Target};
 use crate::spec::ContainerId;
@@ -87,19 +87,20 @@ impl Api {
     async fn target(&self, container: ContainerId, field: &str) -> Result<Target, Status> {
         let id = container.clone();
         let found = self.inspect(move |core| {
-            let framework = |id: &str| {
-                let mut frameworks = core.frameworks();
-                frameworks.find(|info| info.id.as_ref().is_some_and(|found| found.value == id))
-            };
-            if let Some((name, task_info, shares)) = core.executor_of(&id) {
+            let owner = container_owner(core, &id)?;
+            let framework = core
+                .frameworks()
+                .find(|info| info.id.as_ref().is_some_and(|found| found.value == owner.framework))?
+                .clone();
+            if let Some((_, task_info, shares)) = core.executor_of(&id) {
                 let is_running = true;
-                return Some((is_running, framework(&name.framework)?.clone(), task_info, Some(shares)));
+                return Some((is_running, owner, framework, task_info, Some(shares)));
             }
-            let (name, task) = core.tasks().find(|(_, task)| task.container == id)?;
+            let (_, task) = core.tasks().find(|(_, task)| task.container == id)?;
             let is_running = task.pid().is_some();
-            Some((is_running, framework(&name.framework)?.clone(), task.info.clone(), None))
+            Some((is_running, owner, framework, task.info.clone(), None))
         });
-        let (is_running, framework, task, shares) = found
+        let (is_running, owner, framework, task, shares) = found
             .await?
             .ok_or_else(|| Status::not_found(format!("{field}: no container is named {container}")))?;
         if !is_running {
@@ -109,6 +110,7 @@ impl Api {
         }
         Ok(Target {
             container,
+            owner,
             framework,
             task,
             shares,

@@ -28,7 +28,7 @@ use tonic::Status;
 
 use crate::container::channel::Channel;
 use crate::container::containerizer::{ExecProcess, Streams};
-use crate::core::ResourceShare;
+use crate::core::{ExecutorName, ResourceShare};
 use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::shares::{Permit, remove_from_largest};
 use crate::spec::{ContainerId, ContainerSpec, Exit};
@@ -52,6 +52,8 @@ type Sender = mpsc::Sender<Result<ProcessIo, Status>>;
 /// The running container that an exec or attach call refers to.
 pub(crate) struct Target {
     pub(crate) container: ContainerId,
+    /// The executor or command task that a scoped token must cover.
+    pub(crate) owner: ExecutorName,
     pub(crate) framework: v1::FrameworkInfo,
     /// The container's task. For an executor's container, a synthetic task with the executor's command.
     pub(crate) task: v1::TaskInfo,
@@ -85,6 +87,8 @@ struct SessionTable {
 #[derive(Debug)]
 pub(crate) struct Session {
     program: ExecProcess,
+    /// The owner of the session's container. A client may ask for the exit status after that container is gone.
+    pub(crate) owner: ExecutorName,
     has_terminal: bool,
     /// The program's standard input. The mutex is held while a client is attached. `None` after the input was closed.
     input: Arc<tokio::sync::Mutex<Option<Channel>>>,
@@ -129,6 +133,7 @@ impl Sessions {
         let input = open(program.input.take())?;
         let session = Arc::new(Session {
             program,
+            owner: target.owner,
             has_terminal: matches!(streams, Streams::Terminal(_)),
             input: Arc::new(tokio::sync::Mutex::new(input)),
         });

@@ -1,5 +1,7 @@
 //! Ownership of frameworks, requests to schedulers, secrets and the audit log.
 
+use std::process::Stdio;
+
 use anyhow::{Context as _, ensure};
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::{FrameworkId, master};
@@ -8,7 +10,9 @@ use proffer_sdk::axum::http::{StatusCode, Uri};
 use proffer_sdk::program::{Config, Error, LeadershipTerm, Program, Start, listen};
 use proffer_sdk::{Driver, Framework, Scheduler};
 use proffer_tests::{Caller, Cluster, DEADLINE, Teams, require_isolation, until};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use tokio::io::AsyncReadExt as _;
 
 const MARKER: &str = "marker-4f1c";
 
@@ -227,12 +231,27 @@ async fn each_team_has_its_own_secrets_logs_and_sessions_in_a_shared_scheduler()
         let output = anna.run(args).await?;
         ensure!(output.code == 4, "{args:?}: {output:?}");
     }
+
+    // This client is paused, so it asks for the exit code only when the task is gone.
+    let mut session = anna.command(&["exec", own, "--", "sh", "-c", "echo; exec sleep 1000"]);
+    let mut session = session.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    session.stdout.as_mut().context("a pipe")?.read_u8().await?;
+    let client = session.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+    let client = client.context("a process id")?;
+    kill_process(client, Signal::STOP)?;
     anna.succeed(&["kill", own]).await?;
     until("the task to be replaced", async || {
         let listed = anna.json(&["tasks"]).await?;
         Ok(listed[1].is_null() && listed[0]["id"].as_str().is_some_and(|id| id != own))
     })
     .await?;
+    kill_process(client, Signal::CONT)?;
+    let output = tokio::time::timeout(DEADLINE, session.wait_with_output()).await??;
+    let is_explained = String::from_utf8_lossy(&output.stderr).contains("killed with its container");
+    ensure!(
+        is_explained || matches!(output.status.code(), Some(137 | 143)),
+        "{output:?}"
+    );
     ensure!(anna.succeed(&["logs", own]).await?.contains("output of of-a"));
     anna.succeed(&["secret", "rm", "a/password"]).await?;
 
