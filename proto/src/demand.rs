@@ -22,6 +22,7 @@ pub const WORKLOADS_MAX: usize = 32_768;
 /// The name of an offer's attribute, and the key of a task's label, with the id of the request that it serves.
 pub const REQUEST: &str = "proffer_request";
 /// The task label whose value `true` marks a task that does not finish by itself. The allocator never waits for it.
+/// The value `false` marks a task that does, although it has `discovery` or a health check.
 pub const LONG_RUNNING: &str = "long_running";
 /// The task label with the name of the long-running workload that the task belongs to. When the task terminates, the
 /// master holds its resources for that workload.
@@ -232,6 +233,11 @@ pub fn request_attribute(id: &str) -> v1::Attribute {
 /// Returns true if a task has the label [`LONG_RUNNING`].
 pub fn is_long_running(labels: Option<&v1::Labels>) -> bool {
     value(labels, LONG_RUNNING) == Some("true")
+}
+
+/// Returns true if a task's labels mark it as batch work: [`LONG_RUNNING`] is `false`, or it is [`PREEMPTIBLE`].
+pub fn is_batch_work(labels: Option<&v1::Labels>) -> bool {
+    value(labels, LONG_RUNNING).map_or_else(|| is_preemptible(labels), |text| text == "false")
 }
 
 /// Returns the value of the label [`WORKLOAD`], if it is a valid name.

@@ -1,5 +1,6 @@
 //! Construction of the `TaskInfo` for an attempt, which is one launch of a job's task.
 
+use proffer_proto::demand::LONG_RUNNING;
 use proffer_proto::results::{Declaration, INPUTS_URI};
 use proffer_proto::secrets;
 use proffer_proto::v1::command_info::Uri;
@@ -74,6 +75,10 @@ pub(super) fn build(
     }
     if !spec.at_most_once {
         built = built.preemptible();
+    }
+    // A member has a port, and so would look like a service to the master.
+    if gang.is_some() {
+        built = built.label(LONG_RUNNING, "false");
     }
     match spec.time_limit() {
         Some(limit) => built.max_completion_time(limit),

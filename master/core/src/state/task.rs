@@ -76,7 +76,8 @@ pub(crate) enum Lifetime {
 impl Lifetime {
     pub(crate) fn new(task: &v1::Task) -> Self {
         let labels = task.labels.as_ref();
-        let is_service = task.discovery.is_some() || task.health_check.is_some() || demand::workload(labels).is_some();
+        let is_server = task.discovery.is_some() || task.health_check.is_some();
+        let is_service = is_server && !demand::is_batch_work(labels) || demand::workload(labels).is_some();
         match (demand::elastic_notice(labels), demand::ends_by(labels).map(Timestamp)) {
             (Some(notice), _) => Lifetime::Elastic(u64::try_from(notice.as_millis()).unwrap_or(u64::MAX)),
             (None, Some(end)) => Lifetime::Until(end.plus(grace_period(task.kill_policy))),

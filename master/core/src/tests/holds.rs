@@ -595,3 +595,28 @@ fn a_task_is_expected_to_end_after_its_grace_period() {
     };
     assert_eq!(Lifetime::new(&task), Lifetime::Until(Timestamp(605_000)));
 }
+
+#[test]
+fn a_task_with_a_port_is_a_service_unless_its_labels_say_otherwise() {
+    let (preemptible, finite) = ((demand::PREEMPTIBLE, "true"), (demand::LONG_RUNNING, "false"));
+    for (labels, expected) in [
+        (vec![], Lifetime::LongRunning),
+        (vec![preemptible], Lifetime::Unknown),
+        (vec![finite], Lifetime::Unknown),
+        (vec![preemptible, (demand::LONG_RUNNING, "true")], Lifetime::LongRunning),
+        (vec![finite, (demand::WORKLOAD, "shop")], Lifetime::LongRunning),
+    ] {
+        let label = |(key, value): &(&str, &str)| v1::Label {
+            key: (*key).to_owned(),
+            value: Some((*value).to_owned()),
+        };
+        let task = v1::Task {
+            labels: Some(v1::Labels {
+                labels: labels.iter().map(label).collect(),
+            }),
+            discovery: Some(Default::default()),
+            ..v1::Task::default()
+        };
+        assert_eq!(Lifetime::new(&task), expected, "{labels:?}");
+    }
+}

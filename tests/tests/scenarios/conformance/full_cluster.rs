@@ -364,3 +364,23 @@ async fn a_guarantee_preempts_for_a_new_member_while_another_one_keeps_crashing(
     .await?;
     full.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
+async fn a_guarantee_preempts_a_gang_without_a_time_limit() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut full = FullCluster::start("full_gang", Kind::Services, 1).await?;
+    let gang = json!({"cpus": 1, "gang": 4, "retries": 0, "time_limit": null});
+    until("the gang to be accepted", async || {
+        Ok(full.backlog.submit(BACKLOG, SLEEP, &gang).await.is_ok())
+    })
+    .await?;
+    full.until_full().await?;
+
+    administer(&full.masters, &["quota", "set", "services", "--guarantee", "cpus:1"]).await?;
+    full.scheduler.submit("shop", SLEEP, &json!({"cpus": 1})).await?;
+    full.replaced(&[], 1).await?;
+
+    administer(&full.masters, &["quota", "rm", "services"]).await?;
+    full.remove_and_stop().await
+}
