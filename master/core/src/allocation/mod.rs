@@ -146,6 +146,13 @@ pub(crate) fn sync_agent(allocation: &mut Allocation, slot: AgentSlot) {
         domain: agent.info.domain.as_ref(),
     };
     allocation.allocator.put_agent(slot, &description);
+    sync_drain(allocation, slot);
+}
+
+/// Tells the allocator whether an agent has a drain.
+pub(crate) fn sync_drain(allocation: &mut Allocation, slot: AgentSlot) {
+    let has_drain = allocation.agents[slot].drain_state.drain.is_some();
+    allocation.allocator.set_agent_drain(slot, has_drain);
 }
 
 /// Stops offering an agent and rescinds its offers. Its tasks keep running.

@@ -161,6 +161,7 @@ pub(crate) fn on_committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
         allocation::reactivate_agent(cluster, slot);
         cluster.waiting.mark_changed(slot);
     }
+    allocation::sync_drain(cluster, slot);
     resume(cluster, step, slot);
     agents::run_deferred(cluster, step, slot);
 }

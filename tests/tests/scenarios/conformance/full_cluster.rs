@@ -384,3 +384,19 @@ async fn a_guarantee_preempts_a_gang_without_a_time_limit() -> anyhow::Result<()
     administer(&full.masters, &["quota", "rm", "services"]).await?;
     full.remove_and_stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
+async fn a_reservation_on_a_drained_agent_does_not_use_up_the_guarantee() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut full = FullCluster::start("full_drained_volume", Kind::Services, 3).await?;
+    administer(&full.masters, &["quota", "set", "services", "--guarantee", "cpus:1"]).await?;
+    let fields = json!({"cpus": 1, "volumes": [{"persistent": {"size": 8}, "path": "data"}]});
+    let old = full.deploy(1, fields).await?;
+
+    administer(&full.masters, &["agents", "drain", &old[0].agent_id.value]).await?;
+    full.run("service replace shop.0 --destroy-volumes").await?;
+    full.cluster.kill_leader().await?;
+    full.replaced(&old, 1).await?;
+    full.stop().await
+}

@@ -52,6 +52,8 @@ pub(super) struct Agent {
     scalars: ResourceVector,
     /// Reserved amounts, by role.
     reserved: Vec<(String, ResourceVector)>,
+    /// True from the start of a drain until the agent is reactivated.
+    has_drain: bool,
     pub(super) active: bool,
     pub(super) has_gpus: bool,
     /// The agent is in a different region than the masters.
@@ -213,6 +215,9 @@ impl HierarchicalAllocator {
             self.lent.subtract(&agent.lent);
         }
         for (role, amounts) in &agent.reserved {
+            if agent.has_drain {
+                self.roles.set_stranded(role, amounts, false);
+            }
             self.roles.unreserve(role, amounts);
         }
     }
@@ -570,6 +575,9 @@ impl HierarchicalAllocator {
         }
         for (role, amounts) in &agent.reserved {
             self.roles.reserve(role, amounts);
+            if agent.has_drain {
+                self.roles.set_stranded(role, amounts, true);
+            }
         }
         insert_at(&mut self.agents, slot.index(), agent);
         self.demand_changed = true;
@@ -610,6 +618,20 @@ impl HierarchicalAllocator {
             }
         }
         self.update_has_free(slot);
+    }
+
+    /// Records whether an agent has a drain. While it has, its reservations meet no guarantee.
+    pub(crate) fn set_agent_drain(&mut self, slot: AgentSlot, has_drain: bool) {
+        let agent = self.agents.get_mut(slot.index()).and_then(Option::as_mut);
+        let Some(agent) = agent.filter(|agent| agent.has_drain != has_drain) else {
+            return;
+        };
+        agent.has_drain = has_drain;
+        for (role, amounts) in &agent.reserved {
+            self.roles.set_stranded(role, amounts, has_drain);
+        }
+        self.demand_changed = true;
+        self.dirty.extend(&self.with_free_resources);
     }
 
     pub fn set_free(&mut self, slot: AgentSlot, free: Resources) {

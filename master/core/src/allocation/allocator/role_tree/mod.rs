@@ -65,6 +65,8 @@ struct Node {
     held: ResourceVector,
     /// The quota consumption of the subtree: its unreserved, non-revocable allocation plus its reservations.
     consumed: ResourceVector,
+    /// The part of `consumed` that is reserved on agents with a drain.
+    stranded: ResourceVector,
     /// Set if this role or a descendant has quota.
     quota_state: Option<Box<QuotaState>>,
     order: BTreeSet<(Rank, NodeSlot)>,

@@ -1,7 +1,8 @@
 //! Quota in the role tree: guarantees, headroom and limits.
 //!
 //! Definitions, for each resource kind:
-//! - A role's *need* is its guarantee minus its consumption, but at least the sum of its children's needs.
+//! - A role's *need* is its guarantee minus its consumption, but at least the sum of its children's needs. Reservations
+//!   that a drain has *stranded* are of no use to the role, so they count only towards its limits.
 //! - A role's *own need* is its need minus its children's needs.
 //! - The *headroom* is the sum of all own needs: the amount that must stay free so that every guarantee can be met.
 //! - A *framework role* (one framework in one role) is *entitled* to the own needs of its role and all ancestors.
@@ -48,10 +49,14 @@ impl QuotaState {
         !self.limits.is_empty() && is_below(CPUS, CPUS_MIN) && is_below(MEM, MEM_MIN)
     }
 
-    fn recompute(&self, consumed: &ResourceVector) -> (ResourceVector, ResourceVector) {
+    fn recompute(&self, consumed: &ResourceVector, stranded: &ResourceVector) -> (ResourceVector, ResourceVector) {
         let (mut need, mut own_need) = (self.children_need.clone(), ResourceVector::default());
         for (kind, guarantee) in self.guarantees.iter() {
-            let missing = guarantee.saturating_sub(consumed.get(kind));
+            let usable = consumed.get(kind).saturating_sub(stranded.get(kind));
+            let unused = guarantee.saturating_sub(consumed.get(kind));
+            // Nothing stays free in place of a stranded reservation if the limit forbids its use.
+            let allowed = self.remaining_limit(consumed, kind).unwrap_or(u64::MAX);
+            let missing = guarantee.saturating_sub(usable).min(allowed).max(unused);
             let children_need = self.children_need.get(kind);
             *own_need.at(kind) = missing.saturating_sub(children_need);
             *need.at(kind) = missing.max(children_need);
@@ -110,6 +115,16 @@ impl RoleTree {
         self.update_path(node, |node| node.consumed.subtract(amounts));
         self.consumed_changed(node, /* decreased */ true);
         self.release_node(node);
+    }
+
+    /// Records that the drain of its agent strands a reservation, or no longer does.
+    pub(crate) fn set_stranded(&mut self, role: &str, amounts: &ResourceVector, is_stranded: bool) {
+        let Some(node) = self.find(role) else { return };
+        self.update_path(node, |node| match is_stranded {
+            true => node.stranded.add(amounts),
+            false => node.stranded.subtract(amounts),
+        });
+        self.consumed_changed(node, /* decreased */ false);
     }
 
     pub(crate) fn has_quota(&self) -> bool {
@@ -199,7 +214,7 @@ impl RoleTree {
                     *remaining.at(*kind) = remaining.get(*kind).min(limit.saturating_sub(consumed.get(*kind)));
                 }
             } else if node.parent.is_some_and(|parent| path.contains(&parent)) {
-                headroom.add(&state.recompute(consumed).0);
+                headroom.add(&state.recompute(consumed, &node.stranded).0);
             }
         }
         (remaining, headroom)
@@ -209,7 +224,8 @@ impl RoleTree {
     pub(crate) fn keeps_guarantees(&self, framework_role: FrameworkRoleSlot, amounts: &ResourceVector) -> bool {
         self.quota_states(framework_role).all(|(node, state)| {
             let is_kept = |(kind, amount): (usize, u64)| {
-                node.consumed.get(kind).saturating_sub(amount) >= state.guarantees.get(kind)
+                let usable = node.consumed.get(kind).saturating_sub(node.stranded.get(kind));
+                usable.saturating_sub(amount) >= state.guarantees.get(kind)
             };
             amounts.iter().all(is_kept)
         })
@@ -280,7 +296,7 @@ impl RoleTree {
         let Some(state) = node.quota_state.as_deref_mut() else {
             return;
         };
-        let (need, own_need) = state.recompute(&node.consumed);
+        let (need, own_need) = state.recompute(&node.consumed, &node.stranded);
         let exhausted = state.is_exhausted(&node.consumed);
         let should_relax = decreased && (state.limited || state.exhausted);
         let has_own_need = !own_need.is_zero();
@@ -362,7 +378,7 @@ impl RoleTree {
                      recomputed sum"
                 ));
             }
-            if state.recompute(&node.consumed) != (state.need.clone(), state.own_need.clone()) {
+            if state.recompute(&node.consumed, &node.stranded) != (state.need.clone(), state.own_need.clone()) {
                 return Err(format!(
                     "role tree node {slot:?}: the cached unmet quota guarantee differs from the recomputed amount"
                 ));

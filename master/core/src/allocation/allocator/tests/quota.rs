@@ -1,5 +1,6 @@
 //! Guarantees, limits, weights and priorities.
 
+use super::super::resource_vector::CPUS;
 use super::super::{AgentOrder, HierarchicalAllocator, OfferPreferences, Policy};
 use super::{
     agent, decide, description, framework_role, preferences, put_agent, put_framework_role, put_preferences,
@@ -123,6 +124,31 @@ fn reservations_are_consumed_used_or_not() {
     assert_eq!(allocator.consumed("a"), quantities("cpus:2;mem:64"));
     allocator.remove_agent(agent(0));
     assert_eq!(allocator.consumed("a"), quantities("cpus:1;mem:64"));
+}
+
+#[test]
+fn a_reservation_on_a_drained_agent_counts_only_towards_the_limit() {
+    let mut allocator = cluster(&["a/x"]);
+    let unused = |allocator: &HierarchicalAllocator| {
+        allocator.check().expect("consistent");
+        allocator.unused_guarantee("a").get(CPUS) / 1000
+    };
+    allocator.set_quota("a", Some(quota("cpus:3")));
+    put_agent(&mut allocator, 0, "cpus(a/x):3;mem:64");
+    put_agent(&mut allocator, 1, "cpus(a/x):1;mem:64");
+    allocator.set_agent_drain(agent(0), true);
+    assert_eq!((unused(&allocator), allocator.consumed("a")), (2, quantities("cpus:4")));
+
+    allocator.set_quota("a", Some(quota("cpus:3 | cpus:5")));
+    assert_eq!(unused(&allocator), 1);
+    allocator.put_agent(agent(0), &description(&resources("cpus(a/x):2;cpus:1;mem:64")));
+    assert_eq!(unused(&allocator), 2);
+    allocator.set_agent_drain(agent(0), false);
+    assert_eq!(unused(&allocator), 0);
+
+    allocator.set_agent_drain(agent(0), true);
+    allocator.remove_agent(agent(0));
+    assert_eq!(unused(&allocator), 2);
 }
 
 #[test]
