@@ -246,6 +246,10 @@ impl Scheduler for Jobs {
         }
         self.observe_results(context.publisher(), &mut status);
         let outcome = cause::outcome(&status);
+        let is_lost_kill = |restore: &mut Restore| restore.was_being_killed(&task_id);
+        if outcome == Some(Err(Cause::Killed)) && context.restore().is_some_and(is_lost_kill) {
+            self.queue.requeue_killed(now(), &task_id.value);
+        }
         self.observe_start(&mut status, outcome);
         self.observe_agent(&status, outcome).await;
         let Some(outcome) = outcome else { return };

@@ -167,6 +167,7 @@ pub(crate) fn service_status(
         autoscale: None,
         role: service.spec.role_or(default_role).to_owned(),
         blocked_reason: None,
+        hold_reason: None,
         version: service.version,
         instance_version: service.instance_version,
         // A service that is being removed loses every conflict between claims.

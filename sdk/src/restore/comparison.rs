@@ -16,6 +16,7 @@ use super::lost_secrets::LostSecrets;
 use crate::calls::CallError;
 use crate::fenced_store::{FencedStore, StoreError};
 use crate::operator::{MissingReason, OperatorClient, TaskQuery, TaskRecord};
+use crate::outcome::Outcome;
 use crate::state::{State, StateError};
 
 const PROGRESS_KEY: &str = "sdk-restore/progress";
@@ -58,6 +59,9 @@ struct Progress {
     is_repaired: bool,
     /// The ids of the agents whose tasks were compared.
     compared: BTreeSet<String>,
+    /// The ids of the tasks for which [`Restore::was_being_killed`] is true.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    being_killed: BTreeSet<String>,
     differences: BTreeMap<String, Hold>,
     /// The workloads that wait for missing agents.
     doubts: BTreeMap<String, Hold>,
@@ -113,6 +117,12 @@ impl Restore {
     /// also has those of an hour before and after.
     pub fn tasks(&self) -> impl Iterator<Item = &TaskRecord> {
         self.tasks.values()
+    }
+
+    /// Returns true if a task's kill was requested before the first comparison with its agent, but the task had not
+    /// ended at the restore. As with a task that was killed earlier, the stored state may lack that request.
+    pub fn was_being_killed(&self, task_id: &TaskId) -> bool {
+        self.progress.being_killed.contains(&task_id.value)
     }
 
     /// Returns true if an agent of the backup has not reported its tasks since the restore.
@@ -232,6 +242,7 @@ impl Restore {
             } else {
                 mark.backup_ms
             },
+            being_killed: stored.being_killed,
             differences: stored.differences,
             ..Progress::default()
         });
@@ -296,11 +307,15 @@ impl Restore {
                 ..TaskQuery::default()
             };
             let page = operator.search_all_tasks(&query, usize::MAX).await?;
+            let is_first_comparison = !self.progress.compared.contains(&agent_id.value);
             match page.missing_agents.first().map(|missing| missing.reason) {
                 None => drop(self.progress.compared.insert(agent_id.value.clone())),
                 // It has reported only its active tasks, and so stays missing.
                 Some(MissingReason::TooOld) => {}
                 Some(_) => continue,
+            }
+            if is_first_comparison {
+                self.record_unfinished_kills(&page.tasks);
             }
             page.tasks.iter().for_each(|record| self.lost_secrets.add(record));
             let recorded = page.tasks.into_iter().filter(|record| record.role.is_some());
@@ -310,6 +325,15 @@ impl Restore {
             self.has_news = true;
         }
         Ok(())
+    }
+
+    fn record_unfinished_kills(&mut self, records: &[TaskRecord]) {
+        let time = self.time();
+        let unfinished = records
+            .iter()
+            .filter(|record| record.kill_outcome() == Some(Outcome::Killed) && !record.ended_before(time));
+        let task_ids = unfinished.map(|record| record.task.task_id.value.clone());
+        self.progress.being_killed.extend(task_ids);
     }
 
     /// Keeps the record of an active task current.
@@ -394,6 +418,19 @@ impl TaskRecord {
         )
     }
 
+    /// The outcome of a task that has been killed, or the one that it will have when its grace period ends.
+    #[doc(hidden)]
+    pub fn kill_outcome(&self) -> Option<Outcome> {
+        if !matches!(self.task.state(), TaskState::TaskKilling | TaskState::TaskKilled) {
+            return None;
+        }
+        Outcome::of(&TaskStatus {
+            state: TaskState::TaskKilled.into(),
+            reason: self.status().and_then(|status| status.reason),
+            ..TaskStatus::default()
+        })
+    }
+
     /// Returns true if the task had finished before `time`.
     pub fn ended_before(&self, time: SystemTime) -> bool {
         self.ended_at.is_some_and(|ended| ended < time)
@@ -408,7 +445,7 @@ fn system_time(unix_ms: i64) -> SystemTime {
 mod tests {
     use super::*;
 
-    const STORED: &str = r#"{"restored_ms":20,"backup_ms":10,"is_repaired":false,"compared":["a1"],"differences":{"db":{"role":"web","reason":"Newer."}},"doubts":{"pay":{"role":"lab","reason":"Late."}},"secrets":{"app":{"role":"web","reason":"Outdated."}},"resolved":["old"],"accepted":["old"]}"#;
+    const STORED: &str = r#"{"restored_ms":20,"backup_ms":10,"is_repaired":false,"compared":["a1"],"being_killed":["t1"],"differences":{"db":{"role":"web","reason":"Newer."}},"doubts":{"pay":{"role":"lab","reason":"Late."}},"secrets":{"app":{"role":"web","reason":"Outdated."}},"resolved":["old"],"accepted":["old"]}"#;
 
     fn restore(restored_ms: i64) -> Restore {
         let agents = ["a1", "a2"].map(|id| (id.to_owned(), format!("host-{id}"))).into();

@@ -55,7 +55,7 @@ pub(super) async fn run(args: &AcceptArgs) -> Result<(), Failure> {
         wait_for_scheduler(cluster, &namespace).await?;
     }
     for subject in held {
-        output::text(&format!("{} continues from the backup\n", plain(&subject.name)))?;
+        output::text(&format!("accepted the backup for {}\n", plain(&subject.name)))?;
     }
     Ok(())
 }

@@ -323,12 +323,16 @@ pub(crate) fn wait_reasons(service: &ServiceStatus) -> Vec<String> {
         format!("{names} {verb}: {}", plain(why))
     });
     let actions = service.pending.iter().filter(|action| action.index.is_none());
-    let of_service = service
-        .no_agent_reason
-        .iter()
+    let of_service = service_reason(service)
+        .into_iter()
         .chain(actions.map(|action| &action.reason));
     let of_service = of_service.map(|why| format!("{} waits: {}", service.spec.id, plain(why)));
     of_service.chain(lines).collect()
+}
+
+/// The reason why a service as a whole waits.
+fn service_reason(service: &ServiceStatus) -> Option<&String> {
+    service.hold_reason.as_ref().or(service.no_agent_reason.as_ref())
 }
 
 /// The [reasons](wait_reasons), to append to a message.
@@ -351,7 +355,7 @@ columns!(row: WaitReasonRow {
 pub(super) fn why(output: &OutputArgs, service: &ServiceStatus) -> Result<(), Failure> {
     let id = &service.spec.id;
     let waits = |instance: &Instance| instance.pending_reason.is_some() || instance.old_address.is_some();
-    if output.output == Format::Table && service.no_agent_reason.is_none() && !service.instances.iter().any(waits) {
+    if output.output == Format::Table && service_reason(service).is_none() && !service.instances.iter().any(waits) {
         let notes = [
             vec![format!(
                 "{} of {} instances of {id} are ready",
@@ -367,10 +371,10 @@ pub(super) fn why(output: &OutputArgs, service: &ServiceStatus) -> Result<(), Fa
     }
     let of_instances = service.instances.iter().flat_map(|instance| {
         let reasons = [&instance.pending_reason, &instance.old_address, &instance.refused_binds];
-        reasons.map(|why| (service.name_of(instance), why))
+        reasons.map(|why| (service.name_of(instance), why.as_ref()))
     });
-    let reasons = [(id.clone(), &service.no_agent_reason)].into_iter().chain(of_instances);
-    let rows = reasons.filter_map(|(instance, why)| why.clone().map(|why| WaitReasonRow { instance, why }));
+    let reasons = [(id.clone(), service_reason(service))].into_iter().chain(of_instances);
+    let rows = reasons.filter_map(|(instance, why)| why.cloned().map(|why| WaitReasonRow { instance, why }));
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
 }
 

@@ -13,6 +13,7 @@ use proffer_proto::internal::restore::{checksum, label_launch, launch_of};
 use proffer_proto::roles;
 use proffer_proto::v1::{TaskInfo, TaskState, TaskStatus};
 use proffer_sdk::operator::TaskRecord;
+use proffer_sdk::outcome::{Interruption, Outcome};
 use proffer_sdk::restore::Restore;
 use proffer_units::unix_time;
 use serde::{Deserialize, Serialize};
@@ -362,16 +363,17 @@ impl Queue {
         reports: &mut Reports,
     ) -> Option<Comparison> {
         let is_live = attempts.values().any(|(_, record)| record.is_live());
-        let was_killed = attempts.values().any(|(_, record)| is_lost_kill(restore, record));
+        let killed_steps = steps_with(attempts, |record| is_lost_kill(restore, record));
+        let preempted_steps = steps_with(attempts, was_preempted);
         let mut key = self.key_of(&reported.job, reported.number);
         if key.is_none() {
-            let was_preempted = attempts
-                .values()
-                .any(|(_, record)| has_ended_by(record, Cause::Preempted));
+            // Without the specification, any step may be a gang whose members were killed with a preempted one.
+            let was_cancelled = !killed_steps.is_subset(&preempted_steps);
             let has_tasks_left = |label: LaunchLabel| {
-                was_submitted_since_backup(restore, &label) && (was_preempted || (attempts.len() as u64) < label.tasks)
+                was_submitted_since_backup(restore, &label)
+                    && (!preempted_steps.is_empty() || (attempts.len() as u64) < label.tasks)
             };
-            let is_unfinished = is_live || !was_killed && reported.label.is_some_and(has_tasks_left);
+            let is_unfinished = is_live || !was_cancelled && reported.label.is_some_and(has_tasks_left);
             if !is_unfinished && !restore.is_held(&run_name(&reported.job, reported.number)) {
                 return None;
             }
@@ -412,7 +414,13 @@ impl Queue {
         }
 
         let run = self.run(key);
-        if was_killed && !run.record.is_cancelled && !self.restored.resumed.contains(&key) {
+        // The scheduler itself kills the rest of a gang that has lost a member.
+        let mut steps = run.spec.steps.iter();
+        let may_be_cancelled = steps.any(|step| {
+            let name = step.name.as_str();
+            killed_steps.contains(name) && !(step.gang.is_some() && preempted_steps.contains(name))
+        });
+        if may_be_cancelled && !run.record.is_cancelled && !self.restored.resumed.contains(&key) {
             return Some(Comparison::Differs(format!(
                 "Tasks of the run were killed after the backup. If it was cancelled, run `proffer job cancel {}`. The \
                  backup continues it, and repeats those tasks unless they have `at_most_once`.",
@@ -515,10 +523,23 @@ fn has_ended_by(record: &TaskRecord, cause: Cause) -> bool {
     record.status().and_then(cause::outcome) == Some(Err(cause))
 }
 
-/// Returns true if an attempt was killed on request between the backup and the restore.
+/// The names of the steps that have such an attempt.
+fn steps_with<'a>(attempts: &Attempts<'a>, matches: impl Fn(&TaskRecord) -> bool) -> BTreeSet<&'a str> {
+    let matching = attempts.values().filter(|(_, record)| matches(record));
+    matching.map(|(id, _)| id.step).collect()
+}
+
+/// Returns true if a preemption or a drain has ended an attempt, or is ending it.
+fn was_preempted(record: &TaskRecord) -> bool {
+    use Interruption::{Drain, Preemption};
+    has_ended_by(record, Cause::Preempted)
+        || matches!(record.kill_outcome(), Some(Outcome::Interrupted(Drain | Preemption)))
+}
+
+/// Returns true if an attempt was killed on request between the backup and the restore, or was still being killed.
 fn is_lost_kill(restore: &Restore, record: &TaskRecord) -> bool {
-    has_ended_by(record, Cause::Killed)
-        && record.ended_before(restore.time())
+    record.kill_outcome() == Some(Outcome::Killed)
+        && (record.ended_before(restore.time()) || restore.was_being_killed(&record.task.task_id))
         && !record.ended_before(restore.backup_time())
 }
 

@@ -13,12 +13,13 @@ impl Services {
     pub(super) fn explain_holds(&self, status: &mut ServiceStatus) {
         let service = self.plan.services().get(&status.spec.id);
         if service.is_some_and(Service::is_frozen) {
+            status.hold_reason = Some("the service is held after a restore; see `proffer status`".to_owned());
             for instance in status
                 .instances
                 .iter_mut()
                 .filter(|instance| instance.state == State::Missing)
             {
-                instance.pending_reason = Some("the service is held after a restore; see `proffer status`".to_owned());
+                instance.pending_reason.clone_from(&status.hold_reason);
             }
             return;
         }

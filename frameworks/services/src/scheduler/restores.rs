@@ -258,9 +258,10 @@ impl Services {
 
         let has_live_task = tasks.iter().any(|task| task.record.is_live());
         let was_stopped = |task: &Reported| {
-            task.record.task.state() == TaskState::TaskKilled
+            let was_killed = task.record.task.state() == TaskState::TaskKilled
                 && task.record.ended_before(restore.time())
-                && task.record.status().is_none_or(|status| status.healthy != Some(false))
+                && task.record.status().is_none_or(|status| status.healthy != Some(false));
+            (was_killed || restore.was_being_killed(&task.record.task.task_id))
                 && !is_running(service, task.instance.index)
                 && !is_routine_stop(&service.spec, task.instance.index, has_live_task)
         };

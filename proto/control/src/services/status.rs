@@ -25,6 +25,9 @@ pub struct ServiceStatus<S = Spec> {
     /// role.
     #[serde(skip_serializing_if = "Option::is_none", rename = "blocked")]
     pub blocked_reason: Option<String>,
+    /// Set if the service is held after a restore of the masters, so that no instance starts or stops.
+    #[serde(skip_serializing_if = "Option::is_none", rename = "held")]
+    pub hold_reason: Option<String>,
     pub version: u64,
     /// The version that instances should run. This is the last version that changed more than the number of instances.
     pub instance_version: u64,

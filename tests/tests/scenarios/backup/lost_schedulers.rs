@@ -194,6 +194,20 @@ impl Site {
         self.run(&format!("job run DIR/{name}.yaml")).await.map(drop)
     }
 
+    /// Starts a scheduler, with a short-lived service for which the master preempts batch tasks.
+    async fn start_guaranteed_service(&mut self, cpus: u32) -> anyhow::Result<LocalProcess> {
+        self.run(&format!("quota set web --guarantee cpus:{cpus};mem:64"))
+            .await?;
+        let args = ["services", "--role=web"];
+        let mut spec = scheduler::spec(&mut self.cluster, &self.masters, "services", &args);
+        spec.environment.clear();
+        let (services, _) = scheduler::start(spec).await?;
+        let service = format!("{{id: large, command: exit, cpus: {cpus}, mem: 32}}");
+        self.write("large.yaml", &service)?;
+        self.eventually("service run DIR/large.yaml").await?;
+        Ok(services)
+    }
+
     async fn run_state(&self, id: &str) -> anyhow::Result<String> {
         let shown: Value = serde_json::from_str(&self.run(&format!("job show {id} -o json")).await?)?;
         Ok(shown["state"].as_str().context("no state")?.to_owned())
@@ -267,6 +281,10 @@ async fn services_that_differ_from_the_backup_keep_their_tasks_until_a_decision(
     site.refuses("service restart db").await?;
     site.refuses("service update db --set mem=48").await?;
     site.eventually("service exec db -- true").await?;
+    for command in ["why db", "service show db"] {
+        let shown = site.run(command).await?;
+        ensure!(shown.contains("held after a restore"), "{shown}");
+    }
 
     for (id, release) in [("db", "new"), ("added", "new"), ("scaled", "old")] {
         let file = format!("DIR/{id}-{release}.yaml --wait 30");
@@ -542,6 +560,84 @@ async fn a_run_that_was_cancelled_after_the_backup_waits_for_a_decision() -> any
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/run master"]
+async fn a_cancelled_run_is_held_while_its_tasks_are_in_their_grace_period() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_grace", JOBS, "job ls").await?;
+    let fields = "cpus: 0.1\narray: 1-2\nparallel: 1\nkill_grace_seconds: 600";
+    site.submit_repeatable("slow", fields).await?;
+    site.wait_for_words("slow", "start").await?;
+    site.run("masters backup DIR/backup").await?;
+    site.run("job cancel slow").await?;
+    site.wait_for_words("slow", "start stop").await?;
+
+    site.restore().await?;
+    site.wait_for_holds(&["jobs/lab/slow.1"]).await?;
+    site.write("end", "")?;
+    until("the end of the task", async || {
+        Ok(site.run("job ls").await?.contains("2 waiting"))
+    })
+    .await?;
+    site.restart().await?;
+    site.wait_for_holds(&["jobs/lab/slow.1"]).await?;
+    ensure!(site.words("slow") == "start stop");
+
+    site.run("masters accept-backup --all").await?;
+    site.run("job wait slow.1 --within 30").await?;
+    site.wait_for_words("slow", "start stop start start").await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_removed_service_is_held_while_its_task_is_in_its_grace_period() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_removal", SERVICES, "service ls").await?;
+    let spec = "id: slow\ncpus: 0.1\nmem: 32\nkill_grace_seconds: 600\n\
+                command: trap 'echo stop >> DIR/slow' TERM; echo start >> DIR/slow; until [ -e DIR/end ]; do sleep 0.1; done";
+    site.write("slow.yaml", spec)?;
+    site.run("service run DIR/slow.yaml").await?;
+    site.wait_for_words("slow", "start").await?;
+    site.run("masters backup DIR/backup").await?;
+    site.run("service rm slow").await?;
+    site.wait_for_words("slow", "start stop").await?;
+
+    site.restore().await?;
+    site.wait_for_holds(&["services/slow"]).await?;
+    site.write("end", "")?;
+    site.follow("services/slow", "service rm", "").await?;
+    site.wait_for_holds(&[]).await?;
+    ensure!(site.words("slow") == "start stop");
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_gang_that_lost_a_member_to_a_preemption_does_not_count_as_cancelled() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_gangs", JOBS, "job ls").await?;
+    site.submit_repeatable("gang", "cpus: 2\ngang: 2").await?;
+    site.wait_for_words("gang", "start start").await?;
+    site.run("masters backup DIR/backup").await?;
+
+    let mut services = site.start_guaranteed_service(2).await?;
+    site.wait_for_words("gang", "start start stop stop").await?;
+    // The guarantee keeps the gang waiting until the restore, which loses the guarantee.
+    site.run("service rm large --wait 30").await?;
+    until("the end of the members", async || {
+        Ok(site.run("job ls").await?.contains("2 waiting"))
+    })
+    .await?;
+    services.kill();
+    site.restore().await?;
+
+    site.write("end", "")?;
+    site.run("job wait gang.1 --within 50").await?;
+    site.wait_for_words("gang", "start start stop stop start start").await?;
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
 async fn a_lost_run_with_a_killed_task_continues_when_it_is_submitted_again() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("restored_kill", JOBS, "job ls").await?;
@@ -574,17 +670,7 @@ async fn a_batch_task_runs_again_if_the_masters_are_lost_during_its_preemption()
     site.submit_repeatable("lost", "cpus: 2").await?;
     site.wait_for_words("lost", "start").await?;
 
-    site.run("quota set web --guarantee cpus:4;mem:64").await?;
-    let mut spec = scheduler::spec(
-        &mut site.cluster,
-        &site.masters,
-        "services",
-        &["services", "--role=web"],
-    );
-    spec.environment.clear();
-    let (mut services, _) = scheduler::start(spec).await?;
-    site.write("large.yaml", "{id: large, command: exit, cpus: 4, mem: 32}")?;
-    site.eventually("service run DIR/large.yaml").await?;
+    let mut services = site.start_guaranteed_service(4).await?;
     for name in ["known", "lost"] {
         site.wait_for_words(name, "start stop").await?;
     }

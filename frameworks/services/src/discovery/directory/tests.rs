@@ -50,6 +50,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         role: "*".to_owned(),
         outdated_secrets: false,
         blocked_reason: None,
+        hold_reason: None,
         version: 1,
         instance_version: 1,
         created: 1,
