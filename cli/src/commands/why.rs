@@ -3,6 +3,8 @@
 //! The masters answer with a list of `Claim`s, each an explanation for one framework in one of its roles. Each claim
 //! groups the agents by the reason why their resources are not offered to that framework.
 
+mod same_name;
+
 use std::time::Duration;
 
 use proffer_pages::text::plain;
@@ -11,6 +13,7 @@ use proffer_proto::v1::master::response::explain::{Claim, Reason};
 use proffer_units::unix_time;
 use serde::Serialize;
 
+use self::same_name::Explained;
 use super::resources::{self, ResourcesField};
 use super::{ClusterArgs, OrFail, OutputArgs, frameworks, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
@@ -64,7 +67,10 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
                 Err(failure) if failure.kind != FailureKind::Failed => {
                     Some(frameworks::find(&listed, &args.target)?.ok_or(failure)?)
                 }
-                explained => return explained,
+                explained => {
+                    same_name::mention(cluster, &args.target, explained?).await;
+                    return Ok(());
+                }
             };
         }
     }
@@ -72,8 +78,6 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
         Some(_) => args.role.clone(),
         None => Some(args.target.clone()),
     };
-    #[cfg(feature = "services")]
-    let is_role = framework.is_none();
     let explained = operator.explain(framework, role).await.or_fail(cluster)?;
     let rows: Vec<ReasonRow> = explained.claims.iter().flat_map(rows).collect();
     output::print(output.output, &rows)?;
@@ -90,30 +94,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
     if let Some(omitted) = explained.omitted {
         eprintln!("{omitted} more frameworks of the role are not shown; name one to see it");
     }
-    #[cfg(feature = "services")]
-    if is_role {
-        explain_service_of_same_name(cluster, &args.target).await;
-    }
+    same_name::mention(cluster, &args.target, Explained::Claims).await;
     Ok(())
-}
-
-/// Explains a service that is named like a role. It uses standard error, because scripts parse the role's rows.
-#[cfg(feature = "services")]
-async fn explain_service_of_same_name(cluster: &ClusterArgs, name: &str) {
-    // Explaining a role must not depend on a scheduler.
-    let request = Box::pin(super::service::default_status(cluster, name));
-    let Ok(Ok(service)) = tokio::time::timeout(Duration::from_secs(5), request).await else {
-        return;
-    };
-    eprintln!(
-        "{name} is also a service, with {} of {} instances ready; see `proffer service show {name}`",
-        service.ready, service.wanted
-    );
-    for instance in &service.instances {
-        if let Some(reason) = &instance.pending_reason {
-            eprintln!("{}: {}", plain(&service.name_of(instance)), plain(reason));
-        }
-    }
 }
 
 /// Explains the service with this name, or else the streaming job, or else the batch job or run.
@@ -121,22 +103,20 @@ async fn explain_service_of_same_name(cluster: &ClusterArgs, name: &str) {
     not(any(feature = "services", feature = "jobs", feature = "streaming")),
     expect(unused_variables)
 )]
-async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<(), Failure> {
+async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<Explained, Failure> {
     let text = format!(
         "no framework, role, service or job is named `{name}`; see `proffer frameworks`, `proffer roles`, `proffer service ls`, \
          `proffer stream ls` and `proffer job ls`"
     );
     let unknown = Failure::not_found(text);
-    // No service or job has such a name, and it would not be safe in the path of a URL.
-    let is_word = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
     #[cfg(feature = "jobs")]
     if name.contains('/') {
         return match super::job::why(cluster, output, name).await {
             Err(failure) if failure.kind == FailureKind::NotFound => Err(unknown),
-            explained => explained,
+            explained => explained.map(|()| Explained::BatchJob),
         };
     }
-    if !name.split('.').all(is_word) {
+    if !is_workload_name(name) {
         return Err(unknown);
     }
     // If one scheduler could not be asked, and no other knows the name, report that error
@@ -145,20 +125,26 @@ async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Res
     let unknown = match super::service::why(cluster, output, name).await {
         Err(failure) if failure.kind == FailureKind::NotFound => unknown,
         Err(failure) if failure.kind != FailureKind::Failed => failure,
-        explained => return explained,
+        explained => return explained.map(|()| Explained::Service),
     };
     #[cfg(feature = "streaming")]
     let unknown = match super::stream::why(cluster, output, name).await {
         Err(failure) if failure.kind == FailureKind::NotFound => unknown,
         Err(failure) if failure.kind != FailureKind::Failed => failure,
-        explained => return explained,
+        explained => return explained.map(|()| Explained::StreamingJob),
     };
     #[cfg(feature = "jobs")]
     match super::job::why(cluster, output, name).await {
         Err(failure) if failure.kind == FailureKind::NotFound => {}
-        explained => return explained,
+        explained => return explained.map(|()| Explained::BatchJob),
     }
     Err(unknown)
+}
+
+/// Returns false for a name that no service or job can have, and that would not be safe in the path of a URL.
+fn is_workload_name(name: &str) -> bool {
+    let is_word = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    name.split('.').all(is_word)
 }
 
 fn rows(claim: &Claim) -> Vec<ReasonRow> {

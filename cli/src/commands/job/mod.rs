@@ -32,7 +32,7 @@ use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
 pub(crate) use spec::TaskFlags;
 use spec::{LocalJob, SpecArgs};
-pub(crate) use why::why;
+pub(crate) use why::{default_status, why};
 
 const DEFAULT_FRAMEWORK: &str = "jobs";
 const CONTROL_VARIABLE: &str = "PROFFER_JOBS";

@@ -22,9 +22,14 @@ columns!(row: ReasonRow {
     "WHY" => row.why,
 });
 
-pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) -> Result<(), Failure> {
+/// Asks the default scheduler for a job or a run.
+pub(crate) async fn default_status(cluster: &ClusterArgs, id: &str) -> Result<JobStatus, Failure> {
     let client = SchedulerClient::find_registered(&JobScheduler::default_of(cluster).args()).await?;
-    let job: JobStatus = decode(client.request("GET", &path(id), None).await?)?;
+    decode(client.request("GET", &path(id), None).await?)
+}
+
+pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) -> Result<(), Failure> {
+    let job = default_status(cluster, id).await?;
     let mut rows = Vec::new();
     for step in job.steps.iter().filter(|_| job.run.is_some()) {
         rows.extend(reasons(step).map(|why| ReasonRow {

@@ -390,13 +390,18 @@ async fn status(client: &SchedulerClient, name: &str) -> Result<JobResponse, Fai
 
 /// Shows what a job waits for.
 pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<(), Failure> {
+    listing::why(output, &default_status(cluster, name).await?)
+}
+
+/// Asks the default scheduler for a job.
+pub(crate) async fn default_status(cluster: &ClusterArgs, name: &str) -> Result<JobResponse, Failure> {
     let target = StreamingArgs {
         cluster: cluster.clone(),
         framework: proffer_streaming::scheduler::NAME.to_owned(),
         control: std::env::var("PROFFER_STREAMING").ok(),
     };
     let client = SchedulerClient::find_registered(&target.scheduler()).await?;
-    listing::why(output, &status(&client, name).await?)
+    status(&client, name).await
 }
 
 /// The path of a job in the scheduler's API. The name is percent-encoded, so that it cannot name another route or job.

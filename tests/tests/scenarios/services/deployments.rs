@@ -170,6 +170,29 @@ async fn why_explains_a_service_that_is_named_like_its_role() -> anyhow::Result<
 
 #[tokio::test]
 #[ignore = "run by .ci/run services"]
+async fn why_mentions_the_other_workloads_of_a_name() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut teams = start("deployment-shared-name").await?;
+    teams.start_jobs().await?;
+    for name in ["etl", "jobs"] {
+        let file = service(&teams, name, &json!({"command": "exec sleep 1000"}))?;
+        teams.a.succeed(&["service", "run", &file, "--wait=60"]).await?;
+        expect(&teams.a, &format!("job run --name {name} -- true"), 0, &[]).await?;
+        expect(
+            &teams.a,
+            &format!("why {name}"),
+            0,
+            &[&format!("`proffer job show {name}`")],
+        )
+        .await?;
+        expect(&teams.a, &format!("job show {name}"), 0, &[]).await?;
+    }
+    expect(&teams.a, "why jobs", 0, &["`proffer service show jobs`"]).await?;
+    teams.stop().await
+}
+
+#[tokio::test]
+#[ignore = "run by .ci/run services"]
 async fn why_prefers_the_name_of_a_service_to_the_prefix_of_a_framework_id() -> anyhow::Result<()> {
     require_isolation!();
     let teams = start("deployment-id-prefix").await?;
