@@ -46,6 +46,10 @@ impl Kind {
         for (field, value) in fields.as_object().into_iter().flatten() {
             spec[field] = value.clone();
         }
+        // `null` removes a default.
+        if let Some(fields) = spec.as_object_mut() {
+            fields.retain(|_, value| !value.is_null());
+        }
         spec
     }
 
