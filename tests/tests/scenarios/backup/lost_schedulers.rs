@@ -23,6 +23,15 @@ struct Site {
     list: &'static str,
 }
 
+/// A command that appends `start` to the file `log`, and waits up to five minutes for the file `end`. It appends `stop`
+/// when it is asked to stop, and goes on waiting.
+fn lingering(log: &str, end: &str) -> String {
+    format!(
+        "trap 'echo stop >> DIR/{log}' TERM; echo start >> DIR/{log}; \
+         for _ in $(seq 3000); do [ -e DIR/{end} ] && exit; sleep 0.1; done"
+    )
+}
+
 impl Site {
     /// Starts the cluster, and takes a backup that lacks even the scheduler.
     async fn start(name: &str, program: &str, list: &'static str) -> anyhow::Result<Self> {
@@ -183,15 +192,22 @@ impl Site {
         self.wait_for_words(name, "1 2 3").await
     }
 
-    /// Submits a job whose tasks append `start` to the file with its name, and wait for the file `end`. They append `stop`
-    /// when they are asked to stop, and go on waiting.
     async fn submit_repeatable(&self, name: &str, fields: &str) -> anyhow::Result<()> {
-        let spec = format!(
-            "name: {name}\nmem: 32\n{fields}\n\
-             command: trap 'echo stop >> DIR/{name}' TERM; echo start >> DIR/{name}; until [ -e DIR/end ]; do sleep 0.1; done"
-        );
+        let spec = format!("name: {name}\nmem: 32\n{fields}\ncommand: {}", lingering(name, "end"));
         self.write(&format!("{name}.yaml"), &spec)?;
         self.run(&format!("job run DIR/{name}.yaml")).await.map(drop)
+    }
+
+    /// Deploys a service whose first task outlasts a kill until the file `ID-end` exists.
+    async fn deploy_lingering(&self, id: &str, fields: &str) -> anyhow::Result<()> {
+        let command = lingering(id, &format!("{id}-end"));
+        let spec = format!(
+            "id: {id}\ncpus: 0.1\nmem: 32\nkill_grace_seconds: 600\n{fields}\n\
+             command: if [ -e DIR/{id} ]; then echo start >> DIR/{id}; exec sleep 300; fi; {command}"
+        );
+        self.write(&format!("{id}.yaml"), &spec)?;
+        self.run(&format!("service run DIR/{id}.yaml")).await?;
+        self.wait_for_words(id, "start").await
     }
 
     /// Starts a scheduler, with a short-lived service for which the master preempts batch tasks.
@@ -592,21 +608,44 @@ async fn a_cancelled_run_is_held_while_its_tasks_are_in_their_grace_period() -> 
 async fn a_removed_service_is_held_while_its_task_is_in_its_grace_period() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("restored_removal", SERVICES, "service ls").await?;
-    let spec = "id: slow\ncpus: 0.1\nmem: 32\nkill_grace_seconds: 600\n\
-                command: trap 'echo stop >> DIR/slow' TERM; echo start >> DIR/slow; until [ -e DIR/end ]; do sleep 0.1; done";
-    site.write("slow.yaml", spec)?;
-    site.run("service run DIR/slow.yaml").await?;
-    site.wait_for_words("slow", "start").await?;
+    site.deploy_lingering("slow", "").await?;
     site.run("masters backup DIR/backup").await?;
     site.run("service rm slow").await?;
     site.wait_for_words("slow", "start stop").await?;
 
     site.restore().await?;
     site.wait_for_holds(&["services/slow"]).await?;
-    site.write("end", "")?;
+    site.write("slow-end", "")?;
     site.follow("services/slow", "service rm", "").await?;
     site.wait_for_holds(&[]).await?;
     ensure!(site.words("slow") == "start stop");
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_service_with_an_unfinished_restart_is_held_until_it_is_submitted_again() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("restored_restart", SERVICES, "service ls").await?;
+    let in_place = "update: {minimum_healthy: 0, over_capacity: 0}";
+    site.deploy_lingering("in-place", in_place).await?;
+    site.deploy_lingering("surging", "update: {min_ready_seconds: 0}")
+        .await?;
+    site.run("masters backup DIR/backup").await?;
+    for (id, words) in [("in-place", "start stop"), ("surging", "start start stop")] {
+        site.run(&format!("service restart {id}")).await?;
+        site.wait_for_words(id, words).await?;
+    }
+
+    site.restore().await?;
+    site.wait_for_holds(&["services/in-place", "services/surging"]).await?;
+    for (id, words) in [("in-place", "start stop start"), ("surging", "start start stop start")] {
+        site.write(&format!("{id}-end"), "")?;
+        let file = format!("DIR/{id}.yaml --wait 50");
+        site.follow(&format!("services/{id}"), "service run", &file).await?;
+        site.wait_for_words(id, words).await?;
+    }
+    site.wait_for_holds(&[]).await?;
     site.stop().await
 }
 
