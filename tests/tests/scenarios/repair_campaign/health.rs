@@ -101,12 +101,18 @@ pub(super) fn check_outages(cluster: &Cluster, workload: &Workload, causes: &[Ca
         }
         let status = Status::read(cluster)?;
         let is_named = causes.iter().any(|cause| status.finding(*cause).is_ok());
-        let mut ledger = workload.ledger(probe);
         if matches!(status.code, Some(UNHEALTHY | NO_MASTER)) && is_named {
             cluster.note(&format!("status explains the outage of {probe:?}"));
             // The repair takes time too, in which status is rightly healthy.
-            ledger.failing = None;
-        } else if let Some(outage) = ledger.failing.as_mut().filter(|outage| is_long(outage)) {
+            workload.ledger(probe).failing = None;
+            continue;
+        }
+        // A client that still uses the old address of a moved instance fails in a healthy cluster.
+        if let Err(error) = workload.discover(cluster) {
+            cluster.note(&format!("the clients keep their addresses: {error:#}"));
+        }
+        let mut ledger = workload.ledger(probe);
+        if let Some(outage) = ledger.failing.as_mut().filter(|outage| is_long(outage)) {
             ensure!(
                 !outage.outlasts_silent_status(Instant::now()),
                 "the probe {probe:?} has failed for {:.0?} ({}), and status, which should report one of {causes:?}, \

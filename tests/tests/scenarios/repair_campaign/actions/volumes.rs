@@ -79,7 +79,8 @@ pub(super) fn interrupt_move(campaign: &mut Campaign<'_>) -> anyhow::Result<Stri
     let repeat = format!("proffer service move db.0 --to {to}");
     let mut timeout_ms = 0;
     retry("a stopped database", || {
-        timeout_ms += 30;
+        // On busy cores the command needs seconds to stop the database, which equal steps would reach too late.
+        timeout_ms += 30 + timeout_ms / 4;
         cluster.attempt(CLIENT, &format!("timeout -s KILL {timeout_ms}e-3 {repeat}"))?;
         cluster.query(&format!("proffer service show db | grep -E 'are copied|yes .* {to} '"))
     })?;
