@@ -1,6 +1,6 @@
 //! The resources that instances need, and whether they could fit if all agents were idle and available.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use proffer_proto::Rejection;
 use proffer_proto::v1::Offer;
@@ -202,11 +202,15 @@ pub(crate) fn needs_more_privileges(new: &ServiceSpec, old: &ServiceSpec) -> boo
 
 /// Returns the amounts by which an instance of the `new` specification exceeds one of the `old`.
 pub(crate) fn growth(new: &ServiceSpec, old: &ServiceSpec) -> TaskShape {
-    let old = shape(old).scalars;
-    let mut scalars = shape(new).scalars;
+    excess(new, &shape(old).scalars)
+}
+
+/// Returns the amounts by which an instance exceeds the `available` ones.
+pub(crate) fn excess(spec: &ServiceSpec, available: &BTreeMap<String, f64>) -> TaskShape {
+    let mut scalars = shape(spec).scalars;
     scalars.retain(|name, amount| {
         // Amounts are counted in thousandths, and a request rounds up.
-        *amount = (1000.0 * (*amount - old.get(name).unwrap_or(&0.0))).round() / 1000.0;
+        *amount = (1000.0 * (*amount - available.get(name).unwrap_or(&0.0))).round() / 1000.0;
         *amount > 0.0
     });
     TaskShape {

@@ -25,6 +25,8 @@ pub struct Inventory {
     volume_sets: BTreeMap<InstanceId, Vec<VolumeSet>>,
     /// The attributes of each registered agent, including the sets that its metadata omits.
     attributes: BTreeMap<String, Vec<Attribute>>,
+    /// The scalar resources of each reservation, by its agent and its id. Volumes are not part of them.
+    reserved: BTreeMap<(String, String), BTreeMap<String, f64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,10 +62,15 @@ impl Inventory {
         let mut agents = BTreeMap::new();
         let mut attributes = BTreeMap::new();
         let mut volume_sets: BTreeMap<InstanceId, Vec<VolumeSet>> = BTreeMap::new();
+        let mut reserved: BTreeMap<(String, String), BTreeMap<String, f64>> = BTreeMap::new();
         for (agent, state) in known_agents(response) {
             let metadata = AgentMetadata::from_agent_info(&agent.agent_info);
             for found in volume_sets_of(agent, &metadata, other_frameworks) {
                 volume_sets.entry(found.instance.clone()).or_default().push(found);
+            }
+            for (id, name, amount) in agent.total_resources.iter().filter_map(reserved_scalar) {
+                let amounts = reserved.entry((metadata.agent_id.clone(), id.to_owned())).or_default();
+                *amounts.entry(name.to_owned()).or_default() += amount;
             }
             attributes.insert(metadata.agent_id.clone(), agent.agent_info.attributes.clone());
             agents.insert(metadata.agent_id.clone(), (metadata, state));
@@ -77,6 +84,7 @@ impl Inventory {
             agents,
             volume_sets,
             attributes,
+            reserved,
         }
     }
 
@@ -95,6 +103,12 @@ impl Inventory {
 
     pub(crate) fn attributes(&self, agent_id: &str) -> Option<&[Attribute]> {
         self.attributes.get(agent_id).map(Vec::as_slice)
+    }
+
+    /// Returns the amounts that are reserved for the instance of a record, if its agent is active.
+    pub(crate) fn reserved_for(&self, record: &VolumeSet) -> Option<BTreeMap<String, f64>> {
+        let key = (record.agent.agent_id.clone(), record.reservation_id());
+        (self.state(&key.0)? == AgentState::Active).then(|| self.reserved.get(&key).cloned().unwrap_or_default())
     }
 
     pub fn state(&self, agent_id: &str) -> Option<AgentState> {
@@ -204,6 +218,15 @@ fn state_of(agent: &Agent) -> AgentState {
         () if agent.active => AgentState::Active,
         () => AgentState::Disconnected,
     }
+}
+
+/// Returns the reservation id, the name and the amount of a scalar resource, unless it is a volume.
+fn reserved_scalar(resource: &Resource) -> Option<(&str, &str, f64)> {
+    let id = resource.reservations.last()?.id.as_deref()?;
+    let amount = resource.scalar.as_ref()?.value;
+    operations::volume_id(resource)
+        .is_none()
+        .then_some((id, &resource.name, amount))
 }
 
 /// Groups the volumes of an agent into sets.

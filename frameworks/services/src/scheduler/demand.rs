@@ -8,9 +8,10 @@ use proffer_task_spec::offer_constraints::{role_constraints, role_constraints_wi
 
 use super::{Message, Services, task};
 use crate::claims::{Claim, fixed_ports};
-use crate::fit::{fits_in_place, growth};
-use crate::inventory::Inventory;
+use crate::fit::{excess, fits_in_place, growth};
+use crate::inventory::{Inventory, Location};
 use crate::placement::volume_affinity;
+use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{Input, InstanceId, Service};
 use crate::spec::{Constraint, Operator, ServiceSpec};
 use crate::versions::Versions;
@@ -79,7 +80,7 @@ impl Services {
             let reserved = self.plan.volume_sets().of_service(id).filter(|set| set.exists);
             places = places.saturating_sub(u32::try_from(reserved.count()).unwrap_or(u32::MAX));
             // Only a declared workload can preempt for its guarantee.
-            places = places.max(u32::from(!self.growth(&service.spec).scalars.is_empty()));
+            places = places.max(u32::from(self.exceeds_reservations(service)));
         }
         let fallback = self.fallback_spec(id);
         for spec in fallback.into_iter().chain([&service.spec]) {
@@ -91,6 +92,27 @@ impl Services {
     fn growth(&self, spec: &ServiceSpec) -> TaskShape {
         let old = self.fallback_spec(&spec.id);
         old.map(|old| growth(spec, old)).unwrap_or_default()
+    }
+
+    /// Returns what an instance needs beyond its reservation. Adopted volumes may come without one, and an update may
+    /// outgrow it. Without an inventory, only the update is known.
+    fn shortfall(&self, service: &Service, record: &VolumeSet) -> TaskShape {
+        let is_in_place = self.locate(service, record.instance.index) == Some(Location::AsRecorded);
+        let inventory = self.inventory.as_deref();
+        let inventory = inventory.filter(|_| service.spec.is_stateful() && is_in_place);
+        match inventory.and_then(|inventory| inventory.reserved_for(record)) {
+            Some(reserved) => excess(&service.spec, &reserved),
+            None => self.growth(&service.spec),
+        }
+    }
+
+    /// Returns true if an update enlarges the instances, or if one without a task needs more than its reservation.
+    fn exceeds_reservations(&self, service: &Service) -> bool {
+        let stopped = service.member_indices().filter(|index| !service.has_task(*index));
+        let records = stopped.filter_map(|index| self.plan.volume_sets().of(&InstanceId::new(&service.spec.id, index)));
+        let shortfalls = records.map(|record| self.shortfall(service, record));
+        let mut needs = std::iter::once(self.growth(&service.spec)).chain(shortfalls);
+        needs.any(|needed| !needed.scalars.is_empty())
     }
 
     /// Adds instances that have no agent yet, with the disk for their volumes. Of these, `successors` may take the
@@ -140,12 +162,11 @@ impl Services {
         for index in missing.iter().filter(|index| self.trusts_record(service, **index)) {
             let record = self.plan.volume_sets().of(&InstanceId::new(&service.spec.id, *index));
             match record.filter(|record| record.exists) {
-                // After an update it may need more than its reservation.
                 Some(record) if service.awaited_members(Some(record)).is_empty() => {
                     let host = Operator::Cluster(Some(record.agent.hostname.clone()));
                     let mut options = RequestOptions::default();
                     options.constraints = role_constraints(&[Constraint::new("hostname", host)]);
-                    demand.add_with(role, &self.growth(&service.spec), 1, options);
+                    demand.add_with(role, &self.shortfall(service, record), 1, options);
                 }
                 Some(_) => {}
                 None => unplaced += 1,

@@ -400,3 +400,32 @@ async fn a_reservation_on_a_drained_agent_does_not_use_up_the_guarantee() -> any
     full.replaced(&old, 1).await?;
     full.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run frameworks"]
+async fn a_guarantee_preempts_for_an_instance_whose_volume_returns_without_its_reservation() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut full = FullCluster::start("full_adopted_volume", Kind::Services, 1).await?;
+    let fields = json!({"cpus": 1, "volumes": [{"persistent": {"size": 8}, "path": "data"}]});
+    let old = full.deploy(1, fields).await?;
+    let first_log = std::fs::read_to_string(full.cluster.agent(0).log_file())?;
+    let host = usize::from(!first_log.contains(&old[0].task_id.value));
+
+    // The machine joins as a new agent. Batch tasks fill it before the scheduler sees an offer.
+    full.scheduler.process.kill();
+    full.cluster.expect_error("the master rejected this agent");
+    administer(&full.masters, &["agents", "gone", &old[0].agent_id.value]).await?;
+    full.cluster.agent(host).kill();
+    std::fs::remove_file(full.cluster.local().agent_work_directory(host).join("certificate"))?;
+    let token = administer(&full.masters, &["access", "join", "--token"]).await?;
+    let args = &mut full.cluster.agent(host).spec_mut().args;
+    args.retain(|arg| !arg.starts_with("--join-token"));
+    args.push(format!("--join-token={}", token.0.trim()));
+    full.cluster.restart_agent(host).await?;
+    full.until_full().await?;
+
+    administer(&full.masters, &["quota", "set", "services", "--guarantee", "cpus:1"]).await?;
+    full.scheduler = Server::start(&mut full.cluster, full.kind, full.kind.role(), "standby").await?;
+    full.replaced(&old, 1).await?;
+    full.stop().await
+}
