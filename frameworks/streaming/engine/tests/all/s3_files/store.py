@@ -86,6 +86,13 @@ client = boto3.client(
 )
 
 
+def create(bucket: str) -> None:
+    client.create_bucket(Bucket=bucket)
+    # The first write allocates a bucket's volumes in SeaweedFS, and may fail while another bucket has its first write.
+    client.put_object(Bucket=bucket, Key="first", Body=bytes(5000))
+    client.delete_object(Bucket=bucket, Key="first")
+
+
 def keys(bucket: str) -> list[str]:
     pages = client.get_paginator("list_objects_v2").paginate(Bucket=bucket)
     return [item["Key"] for page in pages for item in page.get("Contents", [])]
@@ -106,7 +113,7 @@ def query(_: str, sql: str) -> list[str]:
 
 
 COMMANDS = {
-    "create": lambda bucket: client.create_bucket(Bucket=bucket),
+    "create": create,
     "put": lambda bucket, key, path: client.put_object(Bucket=bucket, Key=key, Body=Path(path).read_bytes()),
     "delete": lambda bucket, key: client.delete_object(Bucket=bucket, Key=key),
     "keys": keys,
