@@ -1,13 +1,15 @@
 //! Interruptions at exact points. These tests drive the split as a worker does, and see each record that it returns.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::process::Stdio;
 use std::sync::Arc;
 
 use proffer_stream_engine::batch::{DataType, Field, Schema};
 use proffer_stream_engine::connect::{self, DELETES, Progress, ReadResult, SourceContext, Split, Waker};
 use proffer_stream_engine::format::Columns;
 
-use super::harness::{NO_READERS, query, wait, wait_for_sql};
+use super::harness::{NO_READERS, query, reset, wait, wait_for_sql};
 use crate::memory::texts;
 use proffer_test_postgres::Postgres;
 
@@ -268,6 +270,48 @@ fn a_reload_creates_its_slot_after_the_commit_or_else_loads_again() {
         reader.drain_and_compare(&postgres);
         assert_eq!((reader.records, postgres.run(permanent)), (records, "1\n".to_owned()));
         postgres.run("SELECT pg_drop_replication_slot('t')");
+    }
+}
+
+#[test]
+#[ignore = "run by .ci/run databases"]
+fn a_restart_during_the_creation_of_the_slot_needs_no_reload() {
+    let Some(postgres) = Postgres::start() else { return };
+    let slots = "FROM pg_replication_slots WHERE slot_name = 't'";
+    // The server may or may not notice that the slot's creator has gone.
+    for abandons_slot in [true, false] {
+        create_table(&postgres);
+        postgres.run("INSERT INTO t VALUES ('a', 1, 0)");
+        // The creation of a slot waits for this transaction.
+        let mut blocker = postgres.psql().stdin(Stdio::piped()).spawn().unwrap();
+        let begin = b"BEGIN; DO 'BEGIN PERFORM txid_current(); END';\n";
+        blocker.stdin.as_mut().unwrap().write_all(begin).unwrap();
+        let is_open = "state = 'idle in transaction' AND backend_xid IS NOT NULL";
+        wait_for_sql(
+            &postgres,
+            &format!("SELECT count(*) = 1 FROM pg_stat_activity WHERE {is_open}"),
+        );
+        let mut reader = Reader::open(&postgres, ("slot", "t"));
+        let is_waiting = "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted";
+        reader.read_until(|_| postgres.run(is_waiting) == "1\n");
+
+        reader.reopen();
+        wait(|| match reader.read() {
+            Err(error) if format!("{error:?}").contains("open transactions") => None,
+            other => Some(format!("{other:?}")),
+        });
+        if abandons_slot {
+            postgres.run(&format!("SELECT pg_terminate_backend(active_pid) {slots}"));
+            wait_for_sql(&postgres, &format!("SELECT count(*) = 0 {slots}"));
+        }
+        // This closes the input of `psql`.
+        assert!(blocker.wait().unwrap().success());
+
+        reader.read_until(Reader::has_caught_up);
+        postgres.run("INSERT INTO t VALUES ('a', 2, 0)");
+        reader.drain_and_compare(&postgres);
+        drop(reader);
+        reset(&postgres);
     }
 }
 

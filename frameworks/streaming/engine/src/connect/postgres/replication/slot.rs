@@ -14,7 +14,8 @@ use crate::connect::postgres::connection::classify;
 const SLOT: &str = "
     SELECT confirmed_flush_lsn::text, wal_status IS NOT DISTINCT FROM 'lost',
         (plugin::text, database) IS NOT DISTINCT FROM ('pgoutput', pg_catalog.current_database()),
-        pg_catalog.to_jsonb(s)->>'failover' IS NOT DISTINCT FROM 'false'
+        pg_catalog.to_jsonb(s)->>'failover' IS NOT DISTINCT FROM 'false',
+        slot_type = 'logical' AND confirmed_flush_lsn IS NULL
     FROM pg_catalog.pg_replication_slots s WHERE slot_name = $1";
 
 #[derive(Debug)]
@@ -28,9 +29,18 @@ pub(super) struct Slot {
 }
 
 impl Slot {
+    /// Fails with a retriable error while the slot is being created. The server lists such a slot, but drops it if it
+    /// notices that the creator, such as a killed worker, has gone.
     pub(super) async fn read(client: &Client, name: &str) -> Result<Option<Slot>, ConnectError> {
         let found = client.query_typed_opt(SLOT, &[(&name, Type::TEXT)]).await;
         let found = found.map_err(|error| classify(format!("failed to look up replication slot {name}"), error))?;
+        let is_being_created = found.as_ref().is_some_and(|row| row.get(4));
+        if is_being_created {
+            return Err(ConnectError::retriable(
+                format!("another connection is creating replication slot {name}"),
+                "waiting for the server's open transactions to finish",
+            ));
+        }
         Ok(found.map(|row| Slot {
             confirmed: lsn_in(&row),
             is_invalidated: row.get(1),
