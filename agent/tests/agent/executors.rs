@@ -287,6 +287,16 @@ async fn a_custom_executor_outlives_the_agent_and_no_update_is_lost() -> anyhow:
         "{refused}"
     );
 
+    // The agent journals the master's acknowledgement lazily, and sends the update again if it is killed before that.
+    // It journals an executor's update before it acknowledges it, so a later update flushes that record.
+    master.ping().await?;
+    let later = Call {
+        update: Some(update("one", TaskRunning, 4)),
+        ..base(call::Type::Update)
+    };
+    client.submit(with_token(later, &token)?).await?;
+    next(&mut events, event::Type::Acknowledged).await?;
+
     // While the agent is down, one task continues and the other finishes. The executor reports that after the restart.
     agent.kill().await?;
     agent.restart()?;

@@ -8,7 +8,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use proffer_proto::internal::link::{Ping, master_message};
 use proffer_proto::v1::TaskState::*;
 
 use crate::support::{AgentProcess, FakeMaster, can_contain, shell, until};
@@ -90,16 +89,7 @@ async fn an_agent_with_a_full_disk_waits_for_room_and_loses_nothing() -> anyhow:
     }
     said(&agent.path("log"), FULL, 1).await?;
     master.kill("one", Duration::from_millis(200)).await?;
-    master
-        .send(master_message::Body::Ping(Ping {
-            sequence: 77,
-            now_ms: None,
-        }))
-        .await?;
-    until("a ping is answered", || {
-        master.look(|state| state.pongs.contains(&77).then_some(()))
-    })
-    .await?;
+    master.ping().await?;
     let ended = master.look(|state| {
         let mut updates = state.updates.iter();
         updates.any(|update| update.status.task_id.value == "one" && update.status.state() != TaskRunning)

@@ -128,6 +128,17 @@ impl FakeMaster {
         self.send(master_message::Body::Kill(kill)).await
     }
 
+    /// Sends a ping and waits for its answer. The agent has then handled all earlier messages.
+    pub async fn ping(&self) -> anyhow::Result<()> {
+        let sequence = self.look(|state| state.pongs.last().map_or(1, |last| last + 1));
+        let ping = link::Ping { sequence, now_ms: None };
+        self.send(master_message::Body::Ping(ping)).await?;
+        until("a ping is answered", || {
+            self.look(|state| state.pongs.contains(&sequence).then_some(()))
+        })
+        .await
+    }
+
     /// Sends a life cycle request, and waits for the next reply.
     pub async fn request(&self, request: &lifecycle::Request) -> anyhow::Result<lifecycle::Reply> {
         let message = link::FrameworkMessage {
