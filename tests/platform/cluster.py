@@ -259,6 +259,16 @@ class Cluster:
         leader = next(row for row in json.loads(self.operator("masters", "ls", "-o", "json")) if row["leads"])
         os.kill(self._child("master", f"--listen={leader['address']}"), signal.SIGKILL)
 
+    def wait_for_leader(self) -> None:
+        """Waits until a master leads, and all agents have registered with it."""
+
+        def has_agents() -> bool:
+            with suppress(RuntimeError):
+                return {row["state"] for row in self.json("agents")} == {"active"}
+            return False
+
+        wait_for("a leader with all agents", has_agents)
+
     @contextmanager
     def agent_down(self, host: str) -> Iterator[None]:
         """Acts like a crash of a machine: its tasks die, and its agent is silent until it restarts after the block."""

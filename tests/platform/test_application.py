@@ -238,6 +238,7 @@ def test_the_whole_application(start_cluster):
             next_batch()
             cluster.kill_leader()
             writer.progress("a killed master")
+            cluster.wait_for_leader()
             # The name node and the only Cassandra node have no replica. Every agent has a broker and a data node.
             hosts = {agent["hostname"] for agent in cluster.json("agents")} - {namenode.host, cassandra.host}
             victim = min(hosts, key=lambda host: host != application.executors()[0]["hostname"])
