@@ -11,6 +11,8 @@ use crate::bench::percentile;
 const LEVEL: f64 = 0.9;
 /// The tolerance as a share of the earlier level. Linear growth from zero raises the level by about half.
 const TOLERANCE_SHARE: f64 = 0.1;
+/// The number of intervals for [`minima`]. In a test of two hours, each has two minutes.
+const INTERVALS: usize = 60;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Growth {
@@ -46,6 +48,14 @@ impl fmt::Display for Growth {
             self.middle, self.last, self.tolerance
         )
     }
+}
+
+/// Returns the lowest sample of each interval. That leaves out what is held only briefly, and keeps what leaks.
+pub(super) fn minima(samples: &[f64]) -> Vec<f64> {
+    let intervals = samples.chunks((samples.len() / INTERVALS).max(1));
+    intervals
+        .filter_map(|interval| interval.iter().copied().reduce(f64::min))
+        .collect()
 }
 
 fn level(samples: &[f64]) -> f64 {
@@ -108,6 +118,22 @@ mod tests {
         assert!(!levels_off(|time| 7.0 * time));
         assert!(levels_off(|time| 1000.0 + 300.0 * time));
         assert!(!levels_off(|time| 1000.0 + 450.0 * time));
+    }
+
+    #[test]
+    fn minima_ignore_more_work_in_progress_and_hide_no_leak() {
+        // In the last third, three of four samples include work in progress.
+        let in_progress = |index: u32| if index >= 480 { 5 * (index % 4) } else { 0 };
+        let series = |leaked: fn(u32) -> u32| -> Vec<f64> {
+            (0..720)
+                .map(|index| f64::from(47 + in_progress(index) + leaked(index)))
+                .collect()
+        };
+        let levels_off = |samples: &[f64]| Growth::of(samples, 5.0).expect("there are samples").levels_off();
+        assert!(!levels_off(&series(|_| 0)));
+        assert!(levels_off(&minima(&series(|_| 0))));
+        assert!(!levels_off(&minima(&series(|index| index / 30))));
+        assert!(!levels_off(&minima(&series(|index| if index < 648 { 0 } else { 10 }))));
     }
 
     #[test]

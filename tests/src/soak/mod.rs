@@ -13,7 +13,6 @@ use proffer::local::{LocalProcess, copy_for_all};
 use tempfile::TempDir;
 
 use crate::{Caller, Cluster, bench, cluster, credential, scheduler};
-use growth::Growth;
 use usage::{Monitored, RESOURCES};
 use workload::Workload;
 
@@ -136,7 +135,7 @@ impl Soak {
         for monitored in &self.monitored {
             for (resource, series) in RESOURCES.iter().zip(&monitored.series) {
                 let name = format!("{} {}", monitored.name, resource.name);
-                let growth = Growth::of(series, resource.tolerance).context("there are too few samples")?;
+                let growth = resource.growth(series).context("there are too few samples")?;
                 println!("{name:<22}{growth}");
                 if !growth.levels_off() {
                     growing.push(name);

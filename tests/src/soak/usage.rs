@@ -9,6 +9,7 @@ use proffer::local::LocalProcess;
 use proffer_agent::storage::checkpoint::layout::Layout;
 use proffer_agent::storage::history::TOMBSTONE_BYTES_MAX;
 
+use super::growth::{self, Growth};
 use crate::bench;
 
 /// The unit of `st_blocks`.
@@ -26,7 +27,19 @@ pub(super) const REGISTRY_CACHE_MIB_MAX: f64 = (proffer_master::applied::GROWTH_
 pub(super) struct Resource {
     pub(super) name: &'static str,
     /// Growth by this amount is always tolerated.
-    pub(super) tolerance: f64,
+    tolerance: f64,
+    /// True if work in progress holds much of it. Busy cores prolong that work, which is no growth.
+    depends_on_load: bool,
+}
+
+impl Resource {
+    pub(super) fn growth(&self, samples: &[f64]) -> Option<Growth> {
+        if self.depends_on_load {
+            Growth::of(&growth::minima(samples), self.tolerance)
+        } else {
+            Growth::of(samples, self.tolerance)
+        }
+    }
 }
 
 /// Memory and disk are in MiB.
@@ -34,14 +47,17 @@ pub(super) const RESOURCES: [Resource; 3] = [
     Resource {
         name: "memory",
         tolerance: 3.0,
+        depends_on_load: false,
     },
     Resource {
         name: "descriptors",
         tolerance: 5.0,
+        depends_on_load: true,
     },
     Resource {
         name: "disk",
         tolerance: 2.0,
+        depends_on_load: false,
     },
 ];
 
