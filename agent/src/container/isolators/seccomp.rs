@@ -26,6 +26,7 @@ use crate::spec::{ContainerSpec, EnforcementNote};
 /// Capability masks (capabilities(7)).
 const NONE: u64 = 0;
 const SYS_MODULE: u64 = 1 << 16;
+#[cfg(target_arch = "x86_64")]
 const SYS_RAWIO: u64 = 1 << 17;
 const SYS_PTRACE: u64 = 1 << 19;
 const SYS_PACCT: u64 = 1 << 20;
