@@ -87,6 +87,27 @@ fn a_table_that_cannot_be_read_names_the_reload_after_its_repair() {
 
 #[test]
 #[ignore = "run by .ci/run databases"]
+fn a_column_that_is_renamed_during_a_catalog_check_needs_no_reload() {
+    let Some(postgres) = Postgres::start() else { return };
+    let job = follow(&postgres);
+    // The lock blocks the source after it has read the columns, and before it reads the publication.
+    postgres.run(
+        "SET statement_timeout = '90s';
+         LOCK pg_publication_rel;
+         DO $$ BEGIN
+             WHILE NOT EXISTS (SELECT FROM pg_locks WHERE relation = 'pg_publication_rel'::regclass AND NOT granted) LOOP
+                 PERFORM pg_sleep(0.05);
+             END LOOP;
+         END $$;
+         ALTER TABLE t RENAME name TO title",
+    );
+    job.wait_until_stopped("has no column \"name\"");
+    postgres.run("ALTER TABLE t RENAME title TO name; INSERT INTO t VALUES (2, 'b')");
+    job.wait_until_equal(&postgres, SELECT);
+}
+
+#[test]
+#[ignore = "run by .ci/run databases"]
 fn the_slot_of_another_job_is_never_taken() {
     let Some(postgres) = Postgres::start() else { return };
     let mut job = killed_before(&postgres, &[]);

@@ -83,6 +83,11 @@ impl Definition {
         })
     }
 
+    /// Returns true if both have the same table, key, publication and set of columns.
+    pub(super) fn agrees_with(&self, other: &Definition) -> bool {
+        self.conflict(other).is_none() && other.conflict(self).is_none()
+    }
+
     /// The columns whose values may differ in `new`. The catalog does not show whether ALTER TABLE had a USING clause.
     pub(super) fn altered_columns<'a>(&'a self, new: &'a Definition) -> impl Iterator<Item = &'a String> {
         let is_rewritten = self.is_rewritten(new) || self.has_lost_partition(new);

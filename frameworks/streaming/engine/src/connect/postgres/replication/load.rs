@@ -14,7 +14,7 @@ use super::halt::Halt;
 use super::output::Status;
 use super::position::{Load, Lsn, SlotClaim};
 use super::session::Session;
-use super::slot::Slot;
+use super::slot::{CREATION_WAITS, Slot};
 use super::walsender::{ExportedSnapshot, Walsender};
 use crate::connect::postgres::text;
 use crate::connect::{ConnectError, ReadResult};
@@ -165,7 +165,7 @@ impl Session<'_> {
             return result;
         }
         let message = format!("creating a replication slot in {}", self.config.database);
-        let waiting = ConnectError::retriable(message, "waiting for the server's open transactions to finish");
+        let waiting = ConnectError::retriable(message, CREATION_WAITS);
         self.output.report(&waiting).await;
         created.await
     }

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
 use super::config::{OnTruncate, Replication, SourceConfig};
+use super::definition::Definition;
 use super::halt::Halt;
 use super::history::Server;
 use super::output::{Output, Status};
@@ -100,7 +101,7 @@ pub(super) async fn probe(config: &SourceConfig) -> Result<(), ConnectError> {
     if config.replication.is_some() {
         Walsender::connect(&config.database).await?.close().await;
     }
-    let table = read_table(&client, config, false).await?;
+    let table = read_table(&client, config, None, false).await?;
     // Without the option, the job's state decides the conversion.
     let check_types = |default| RowBuffer::new(config, &table, config.conversion.unwrap_or(default)).map(drop);
     check_types(Conversion::Exact).or_else(|error| check_types(Conversion::Legacy).map_err(|_| error))
@@ -118,7 +119,8 @@ impl<'a> Session<'a> {
             Some(replication) => Some(check_server(&client, config, replication, resumed.as_ref()).await?),
             None => None,
         };
-        let mut table = read_table(&client, config, resumed.is_some()).await?;
+        let known = resumed.as_ref().map(|position| &position.definition);
+        let mut table = read_table(&client, config, known, resumed.is_some()).await?;
         let stored = resumed.as_ref().map(|position| position.conversion);
         let conversion = config.conversion.or(stored).unwrap_or(Conversion::Exact);
         if stored.is_some_and(|stored| stored != conversion) {
@@ -194,7 +196,8 @@ impl<'a> Session<'a> {
 
     /// Reads the catalog again. Fails if DDL has stopped the source, and notes a refresh if DDL may have changed rows.
     pub(super) async fn check_definition(&mut self) -> Result<(), Halt> {
-        let table = read_table(&self.client, self.config, self.output.reload.is_none()).await?;
+        let known = Some(&self.position.definition);
+        let table = read_table(&self.client, self.config, known, self.output.reload.is_none()).await?;
         adopt_definition(self.config, &mut self.position, &table)?;
         if table.types != self.table.types {
             return Err(Halt::Outdated);
@@ -244,13 +247,28 @@ async fn check_server(
     conflict.map_or(Ok(server), |reason| Err(Halt::Diverged(reason)))
 }
 
-async fn read_table(client: &Client, config: &SourceConfig, has_rows: bool) -> Result<SourceTable, ConnectError> {
+/// Reads the table and its publication, until the result agrees with the `known` definition or with the previous result.
+///
+/// Each read takes several statements, so concurrent DDL can yield a definition that never existed, and that would stop
+/// the source. A transaction would not prevent this, because the server's catalog functions ignore its snapshot.
+async fn read_table(
+    client: &Client,
+    config: &SourceConfig,
+    known: Option<&Definition>,
+    has_rows: bool,
+) -> Result<SourceTable, ConnectError> {
     let read = async {
-        let mut table = SourceTable::read(client, config).await?;
-        if let Some(replication) = &config.replication {
-            table.read_publication(client, &replication.publication).await?;
+        let mut previous = known.cloned();
+        loop {
+            let mut table = SourceTable::read(client, config).await?;
+            if let Some(replication) = &config.replication {
+                table.read_publication(client, &replication.publication).await?;
+            }
+            if previous.is_some_and(|previous| previous.agrees_with(&table.definition)) {
+                return Ok(table);
+            }
+            previous = Some(table.definition);
         }
-        Ok(table)
     };
     let read = timeout(CATALOG_TIMEOUT, read).await;
     let read = read.map_err(|error| ConnectError::retriable(config.error_context(), error))?;

@@ -18,6 +18,9 @@ const SLOT: &str = "
         slot_type = 'logical' AND confirmed_flush_lsn IS NULL
     FROM pg_catalog.pg_replication_slots s WHERE slot_name = $1";
 
+/// The reason that is reported while the creation of a slot has not finished.
+pub(super) const CREATION_WAITS: &str = "waiting for the server's open transactions to finish";
+
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) confirmed: Lsn,
@@ -38,7 +41,7 @@ impl Slot {
         if is_being_created {
             return Err(ConnectError::retriable(
                 format!("another connection is creating replication slot {name}"),
-                "waiting for the server's open transactions to finish",
+                CREATION_WAITS,
             ));
         }
         Ok(found.map(|row| Slot {
