@@ -6,6 +6,7 @@ use anyhow::bail;
 use proffer::local::{LocalProcess, ProcessSpec};
 use proffer_skip::wait::Wait;
 use serde_json::Value;
+use uuid::Uuid;
 
 use crate::{Cluster, DEADLINE, cluster, credential, http};
 
@@ -87,6 +88,12 @@ impl Schedulers {
     }
 
     async fn send(&self, method: &str, path: &str, body: &str, is_fatal: fn(u16) -> bool) -> anyhow::Result<Value> {
+        // A change whose response was lost may have taken effect. Its id makes it safe to repeat.
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let path = &match method {
+            "GET" => path.to_owned(),
+            _ => format!("{path}{separator}request_id={}", Uuid::new_v4()),
+        };
         let poll = async || {
             let mut failures = Vec::new();
             for control in &self.controls {
