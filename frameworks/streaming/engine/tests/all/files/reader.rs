@@ -49,9 +49,10 @@ pub(crate) fn wait_for<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
     Wait::up_to(Duration::from_secs(60)).every_ms(1).blocking(what, poll)
 }
 
-/// Repeats a call while it is busy.
+/// Repeats a call while it is busy. One call may write a thousand objects, which can take over a minute on busy cores.
 pub(crate) fn finish<T>(mut call: impl FnMut() -> Result<T, ConnectError>) -> Result<T, ConnectError> {
-    wait_for("a busy call", || {
+    let wait = Wait::up_to(Duration::from_secs(300)).every_ms(1);
+    wait.blocking("a busy call", || {
         Some(call()).filter(|result| !matches!(result, Err(ConnectError::Busy)))
     })
 }
