@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::process::Stdio;
+use std::process::{Child, Stdio};
 use std::sync::Arc;
 
 use proffer_stream_engine::batch::{DataType, Field, Schema};
 use proffer_stream_engine::connect::{self, DELETES, Progress, ReadResult, SourceContext, Split, Waker};
 use proffer_stream_engine::format::Columns;
 
-use super::harness::{NO_READERS, query, reset, wait, wait_for_sql};
+use super::harness::{self, NO_READERS, follow, query, reset, wait, wait_for_sql};
 use crate::memory::texts;
 use proffer_test_postgres::Postgres;
 
@@ -273,6 +273,53 @@ fn a_reload_creates_its_slot_after_the_commit_or_else_loads_again() {
     }
 }
 
+/// Opens a transaction for which the creation of a slot waits. It ends when the input of the returned `psql` is closed.
+fn block_slot_creation(postgres: &Postgres) -> Child {
+    let mut blocker = postgres.psql().stdin(Stdio::piped()).spawn().unwrap();
+    let begin = b"BEGIN; DO 'BEGIN PERFORM txid_current(); END';\n";
+    blocker.stdin.as_mut().unwrap().write_all(begin).unwrap();
+    let is_open = "state = 'idle in transaction' AND backend_xid IS NOT NULL";
+    wait_for_sql(
+        postgres,
+        &format!("SELECT count(*) = 1 FROM pg_stat_activity WHERE {is_open}"),
+    );
+    blocker
+}
+
+/// The ids of the server processes that wait for a transaction.
+fn slot_creators(postgres: &Postgres) -> Vec<String> {
+    query(
+        postgres,
+        "SELECT pid FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted",
+    )
+}
+
+#[test]
+#[ignore = "run by .ci/run databases"]
+fn restarts_during_a_delayed_reload_leave_no_slots() {
+    let Some(postgres) = Postgres::start() else { return };
+    let mut job = follow(&postgres);
+    let mut blocker = block_slot_creation(&postgres);
+    job.reload();
+    for _ in 0..3 {
+        wait(|| {
+            slot_creators(&postgres)
+                .is_empty()
+                .then(|| "no slot is being created".to_owned())
+        });
+        job.kill();
+        wait_for_sql(
+            &postgres,
+            "SELECT count(*) = 0 FROM pg_replication_slots WHERE temporary",
+        );
+        job.restart(2);
+    }
+
+    assert!(blocker.wait().unwrap().success());
+    postgres.run("INSERT INTO t VALUES (2, 'b', 0)");
+    job.wait_until_equal(&postgres, harness::SELECT);
+}
+
 #[test]
 #[ignore = "run by .ci/run databases"]
 fn a_restart_during_the_creation_of_the_slot_needs_no_reload() {
@@ -282,30 +329,31 @@ fn a_restart_during_the_creation_of_the_slot_needs_no_reload() {
     for abandons_slot in [true, false] {
         create_table(&postgres);
         postgres.run("INSERT INTO t VALUES ('a', 1, 0)");
-        // The creation of a slot waits for this transaction.
-        let mut blocker = postgres.psql().stdin(Stdio::piped()).spawn().unwrap();
-        let begin = b"BEGIN; DO 'BEGIN PERFORM txid_current(); END';\n";
-        blocker.stdin.as_mut().unwrap().write_all(begin).unwrap();
-        let is_open = "state = 'idle in transaction' AND backend_xid IS NOT NULL";
-        wait_for_sql(
-            &postgres,
-            &format!("SELECT count(*) = 1 FROM pg_stat_activity WHERE {is_open}"),
-        );
+        let mut blocker = block_slot_creation(&postgres);
         let mut reader = Reader::open(&postgres, ("slot", "t"));
-        let is_waiting = "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted";
-        reader.read_until(|_| postgres.run(is_waiting) == "1\n");
+        reader.read_until(|_| !slot_creators(&postgres).is_empty());
 
-        reader.reopen();
+        // The former connection stays open, as that of a failed host does.
+        let (position, mut former) = (reader.position(), reader.split.take());
+        reader.open_at(Some(&position), false);
         wait(|| match reader.read() {
             Err(error) if format!("{error:?}").contains("open transactions") => None,
             other => Some(format!("{other:?}")),
         });
         if abandons_slot {
-            postgres.run(&format!("SELECT pg_terminate_backend(active_pid) {slots}"));
-            wait_for_sql(&postgres, &format!("SELECT count(*) = 0 {slots}"));
+            let creator = slot_creators(&postgres).remove(0);
+            drop(former.take());
+            wait_for_sql(
+                &postgres,
+                &format!("SELECT count(*) = 0 {slots} AND active_pid = {creator}"),
+            );
         }
         // This closes the input of `psql`.
         assert!(blocker.wait().unwrap().success());
+        if former.is_some() {
+            wait_for_sql(&postgres, &format!("SELECT confirmed_flush_lsn IS NOT NULL {slots}"));
+        }
+        drop(former);
 
         reader.read_until(Reader::has_caught_up);
         postgres.run("INSERT INTO t VALUES ('a', 2, 0)");

@@ -26,6 +26,9 @@ pub(super) const SENDER_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 256 << 10;
 /// The tag of `CopyBothResponse`, which `postgres-protocol` does not know.
 const COPY_BOTH: u8 = b'W';
+/// Makes the server check every second that its client is still connected. Only a SQL statement after the setting
+/// starts the timer. It then also runs during a replication command that follows at once.
+const CHECK_CLIENT: &str = "SET client_connection_check_interval = '1s'; SELECT";
 
 pub(super) struct Walsender {
     pub(super) incoming: Incoming,
@@ -118,6 +121,7 @@ impl Walsender {
         name: &str,
         is_temporary: bool,
     ) -> Result<ExportedSnapshot, ConnectError> {
+        self.watch_for_disconnect().await?;
         let (name, temporary) = (quote(name), if is_temporary { "TEMPORARY" } else { "" });
         let command = format!("CREATE_REPLICATION_SLOT {name} {temporary} LOGICAL pgoutput EXPORT_SNAPSHOT");
         let row = self.command(&command).await?;
@@ -128,6 +132,22 @@ impl Walsender {
         );
         let snapshot = lsn.zip(name).map(|(lsn, name)| ExportedSnapshot { lsn, name });
         snapshot.ok_or_else(|| self.incoming.unexpected())
+    }
+
+    /// Makes the server abort the next command if this connection closes. Otherwise each worker that is killed while it
+    /// creates a slot would occupy the slot and a walsender, until the server's open transactions have finished.
+    async fn watch_for_disconnect(&mut self) -> Result<(), ConnectError> {
+        self.outgoing.send(|bytes| frontend::query(CHECK_CLIENT, bytes)).await?;
+        let mut is_refused = false;
+        loop {
+            match self.incoming.message().await {
+                Ok(Message::ReadyForQuery(_)) => return Ok(()),
+                Ok(_) => {}
+                // A server on Windows refuses the setting. If the connection is lost, the next read fails too.
+                Err(_) if !is_refused => is_refused = true,
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Lets standbys synchronize the slot. This requires PostgreSQL 17.
