@@ -195,6 +195,12 @@ impl Restore {
         self.progress.holds().iter().any(|holds| holds.contains_key(name))
     }
 
+    /// Returns true if a workload was [resolved](Self::resolve), or an operator has accepted the backup for it.
+    #[doc(hidden)]
+    pub fn is_resolved(&self, name: &str) -> bool {
+        self.progress.resolved.contains(name)
+    }
+
     /// The names of the held workloads.
     pub fn held(&self) -> BTreeSet<String> {
         self.progress

@@ -436,8 +436,11 @@ impl Scheduler for Streaming {
         self.schedule_placement(context);
     }
 
-    async fn restored(&mut self, _: &mut Context<Message>, restore: &mut Restore) {
-        self.compare_with_agents(restore);
+    async fn restored(&mut self, context: &mut Context<Message>, restore: &mut Restore) {
+        let compared = self.compare_with_agents(restore).await;
+        if !is_stored(compared, "failed to store where the latest state of a job is") {
+            context.step_down();
+        }
     }
 
     async fn store_repaired(&mut self, _: &mut Context<Message>) {

@@ -3,8 +3,12 @@
 //! Workers that started after the backup cannot commit, because the masters do not know their attempt. A job that is
 //! otherwise unchanged restarts from the latest commit in its store. One that was created, changed or stopped is held,
 //! so that no older script runs on its state.
+//!
+//! A user's decision selects only the script and the settings. The job always continues from its latest state, because
+//! its sinks have that state's output. So the record adopts the id and the store of the latest workers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
 
 use proffer_sdk::Context;
 use proffer_sdk::internal::RequestError;
@@ -17,10 +21,14 @@ use serde_json::json;
 
 use super::JobDefinition;
 use super::event_loop::{Message, Streaming};
+use super::job::Job;
 use super::launching::attempt_of_task;
+use super::record::{Attempt, Outcome, Record};
 use super::request::{Action, Request};
 use super::state_host::{Sharing, StateHost};
+use super::store::{StoreError, read_commit_entry};
 use super::stored_job::StoredJob;
+use crate::assignment::CommitEntry;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct LaunchLabel {
@@ -44,12 +52,28 @@ impl LaunchLabel {
             settings: settings_of(job),
         }
     }
+
+    /// The snapshot store in the job's specification.
+    fn store(&self) -> Option<String> {
+        serde_json::from_str(self.settings.get("store")?).ok()
+    }
+
+    /// The state host for a job whose latest snapshot the masters do not know. On a host without the store, such a job
+    /// would start empty.
+    fn untestable_state_host(&self) -> Option<StateHost> {
+        let mut state = self.state_host.clone()?;
+        if state.sharing == Sharing::Unknown {
+            state.sharing = Sharing::Untestable;
+        }
+        Some(state)
+    }
 }
 
 /// The latest attempt of a job, as the agents report it.
 struct Reported {
     attempt: u64,
     role: String,
+    started_at: Option<SystemTime>,
     /// `None` for the workers of an older scheduler.
     label: Option<LaunchLabel>,
     /// True if all its workers had finished or were killed before the restore.
@@ -57,7 +81,9 @@ struct Reported {
 }
 
 impl Streaming {
-    pub(super) fn compare_with_agents(&mut self, restore: &mut Restore) {
+    /// # Errors
+    /// A job's record still names outdated state, so this scheduler must not go on.
+    pub(super) async fn compare_with_agents(&mut self, restore: &mut Restore) -> Result<(), StoreError> {
         let reported = latest_attempts(restore);
         for (name, latest) in &reported {
             if let Some(reason) = self.difference(name, latest) {
@@ -84,6 +110,11 @@ impl Streaming {
         }
 
         let mut changed = Vec::new();
+        for (name, latest) in reported.iter().filter(|(name, _)| !restore.is_resolved(name)) {
+            if self.adopt_state(name, latest).await? {
+                changed.push(name.clone());
+            }
+        }
         for (name, job) in &mut self.jobs {
             if job.is_held != restore.is_held(name) {
                 job.is_held = !job.is_held;
@@ -91,6 +122,70 @@ impl Streaming {
             }
         }
         changed.iter().for_each(|name| self.publish(name));
+        Ok(())
+    }
+
+    /// Points a job's record at its latest state, if the job was created again, was run again after it had finished, or
+    /// has moved to another snapshot store since the backup. Returns true if it did.
+    async fn adopt_state(&mut self, name: &str, latest: &Reported) -> Result<bool, StoreError> {
+        let Some((job, label)) = self.jobs.get(name).zip(latest.label.as_ref()) else {
+            return Ok(false);
+        };
+        let record = job.record();
+        let has_other_id = label.id != self.store.id(name);
+        let (mut stored, facts) = (job.stored(), job.facts().clone());
+        let runs_again = record.outcome == Some(Outcome::Finished) && !latest.was_stopped;
+        let is_outdated = if has_other_id {
+            // If the backup's job has not started yet, the latest workers are those of its predecessor.
+            let accepted_at = SystemTime::UNIX_EPOCH + Duration::from_millis(record.versions.at_ms);
+            latest.started_at.is_none_or(|started_at| started_at > accepted_at)
+        } else {
+            (runs_again || label.store() != record.spec().store) && latest.attempt > stored.last_attempt()
+        };
+        // A team must not get another's state by taking its job's name.
+        if !is_outdated || latest.role != self.role_of(record) {
+            return Ok(false);
+        }
+
+        if has_other_id {
+            stored = without_history(stored);
+        } else if runs_again {
+            // The entry names the end of the earlier run. The next workers find the latest snapshot in the store.
+            let without_snapshot = |entry: &CommitEntry| {
+                Some(CommitEntry {
+                    attempt: entry.attempt,
+                    savepoints: entry.savepoints.clone(),
+                    ..CommitEntry::default()
+                })
+            };
+            let entry = read_commit_entry(self.store.state(), &label.id).await?;
+            let _ = self
+                .store
+                .fence_older_attempts(name, Some(entry), without_snapshot)
+                .await?;
+        }
+        if runs_again {
+            // A finished job could only start again without state.
+            stored.record.outcome = Some(Outcome::Stopped);
+        }
+        stored.record.versions.spec.store = label.store();
+        stored.record.begin = None;
+        stored.record.attempt = Some(Attempt {
+            number: latest.attempt,
+            program_version: stored.record.versions.program_version,
+            token: String::new(),
+            at_ms: self.now(),
+            workers: Vec::new(),
+            over: true,
+        });
+        stored.rollout.trial = None;
+        stored.rollout.state_host = label.untestable_state_host();
+        self.store.create_as(&stored, label.id.clone()).await?;
+        self.commit_entries.remove(name);
+        self.monitors.remove(name);
+        let job = Job::from_stored(stored, facts, Vec::new(), self.now());
+        self.jobs.insert(name.to_owned(), job);
+        Ok(true)
     }
 
     fn difference(&self, name: &str, latest: &Reported) -> Option<String> {
@@ -104,7 +199,7 @@ impl Streaming {
             .label
             .as_ref()
             .is_some_and(|label| label.id != self.store.id(name));
-        let is_later = latest.attempt > stored.last_attempt();
+        let is_later = has_other_id || latest.attempt > stored.last_attempt() || has_adopted_state(&stored);
         let has_other_spec = latest
             .label
             .as_ref()
@@ -163,21 +258,34 @@ impl Streaming {
 
         // A rollback would return to the backup's version.
         job.rollout.trial.iter_mut().for_each(|trial| trial.fallback = None);
-        job.rollout.state_host = label.state_host;
-        if label.id == self.store.id(name) && self.jobs.contains_key(name) {
-            return Ok(None);
-        }
-        // The masters know no snapshot, so on a host without the store the job would start empty.
-        if let Some(state) = job
-            .rollout
-            .state_host
-            .as_mut()
-            .filter(|state| state.sharing == Sharing::Unknown)
-        {
-            state.sharing = Sharing::Untestable;
-        }
-        Ok(Some(label.id))
+        let has_id = label.id == self.store.id(name) && self.jobs.contains_key(name);
+        job.rollout.state_host = match has_id && !has_adopted_state(job) {
+            true => label.state_host,
+            false => label.untestable_state_host(),
+        };
+        Ok((!has_id).then_some(label.id))
     }
+}
+
+/// Keeps a job's specification and desired state, and drops all that describes its snapshots.
+fn without_history(StoredJob { record, options, .. }: StoredJob) -> StoredJob {
+    let versions = record.versions;
+    let record = Record {
+        wish: record.wish,
+        outcome: record.outcome,
+        ended_ms: record.ended_ms,
+        ..Record::new(versions.spec, versions.version, versions.at_ms)
+    };
+    StoredJob {
+        options,
+        ..record.into()
+    }
+}
+
+/// Returns true if a job's last attempt is known only from the agents. Its record then lists no workers.
+fn has_adopted_state(job: &StoredJob) -> bool {
+    let attempt = job.record.attempt.as_ref();
+    attempt.is_some_and(|attempt| attempt.workers.is_empty())
 }
 
 /// Records that a user's change has made a job's record valid.
@@ -258,6 +366,7 @@ fn latest_attempts(restore: &Restore) -> BTreeMap<String, Reported> {
         let reported = Reported {
             attempt: attempt(last)?,
             role: last.role.clone()?,
+            started_at: last.started_at,
             label: launch_of(&last.task),
             was_stopped: peers.all(|record| was_stopped(record)),
         };

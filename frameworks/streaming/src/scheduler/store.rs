@@ -207,8 +207,13 @@ impl Store {
         let record = &job.record;
         let guard = encode(&format!("{GUARD}{id}"));
         self.keys.put(snapshot_key(record.name()), guard).await?;
-        self.ids.insert(record.name().to_owned(), id);
-        self.save(job).await
+        let former = self.ids.insert(record.name().to_owned(), id.clone());
+        self.save(job).await?;
+        if let Some(former) = former.filter(|former| *former != id) {
+            self.keys.delete(snapshot_key(&former)).await?;
+            self.keys.delete(worker_error_key(&former)).await?;
+        }
+        Ok(())
     }
 
     /// Caches a commit entry that a worker wrote.

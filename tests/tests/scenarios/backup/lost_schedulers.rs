@@ -32,6 +32,11 @@ fn lingering(log: &str, end: &str) -> String {
     )
 }
 
+/// The arguments that submit the script of [`Site::write_stream`].
+fn stream_file(name: &str) -> String {
+    format!("DIR/{name}.sql --cpus 0.2 --epoch-ms 200 --wait 30")
+}
+
 impl Site {
     /// Starts the cluster, and takes a backup that lacks even the scheduler.
     async fn start(name: &str, program: &str, list: &'static str) -> anyhow::Result<Self> {
@@ -246,6 +251,30 @@ impl Site {
     async fn wait_for_output(&self, name: &str) -> anyhow::Result<()> {
         let before = self.numbers(name)?.len();
         until(name, async || Ok(self.numbers(name)?.len() > before)).await
+    }
+
+    /// It waits because a listing can miss a file that is published meanwhile, and have a later one.
+    async fn wait_for_exact_output(&self, name: &str) -> anyhow::Result<()> {
+        let is_exact = async || Ok(self.numbers(name)?.windows(2).all(|pair| pair[0] + 1 == pair[1]));
+        let waited = until("output without gaps or repeats", is_exact).await;
+        waited.with_context(|| format!("{name}: {:?}", self.numbers(name)))
+    }
+
+    /// Writes the script of a streaming job that publishes a sequence of numbers. `options` are the generator's.
+    fn write_stream(&self, name: &str, release: u32, options: &str) -> std::io::Result<()> {
+        let script = format!(
+            "CREATE SOURCE numbers (n BIGINT) WITH (connector = 'generator', kind = 'sequence', {options});
+             CREATE SINK results WITH (connector = 'files', path = 'DIR/{name}', format = 'json')
+             AS SELECT n, {release} AS version FROM numbers;"
+        );
+        self.write(&format!("{name}.sql"), &script)
+    }
+
+    /// Submits a streaming job with endless numbers, and waits for its output.
+    async fn stream(&self, name: &str, release: u32) -> anyhow::Result<()> {
+        self.write_stream(name, release, "rate = 10")?;
+        self.run(&format!("stream update {}", stream_file(name))).await?;
+        self.wait_for_output(name).await
     }
 
     async fn stop(mut self) -> anyhow::Result<()> {
@@ -828,25 +857,14 @@ async fn schedules_repeat_no_time() -> anyhow::Result<()> {
 async fn streaming_jobs_continue_from_their_latest_state() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("restored_streams", "streaming --store=DIR/store", "stream ls").await?;
-    let file = |name: &str| format!("DIR/{name}.sql --cpus 0.2 --epoch-ms 200 --wait 30");
-    let deploy = async |site: &Site, name: &str, release: u32| {
-        let script = format!(
-            "CREATE SOURCE numbers (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 10);
-             CREATE SINK results WITH (connector = 'files', path = 'DIR/{name}', format = 'json')
-             AS SELECT n, {release} AS version FROM numbers;"
-        );
-        site.write(&format!("{name}.sql"), &script)?;
-        site.run(&format!("stream update {}", file(name))).await?;
-        site.wait_for_output(name).await
-    };
     for name in ["same", "updated", "stopped"] {
-        deploy(&site, name, 1).await?;
+        site.stream(name, 1).await?;
     }
     site.run("masters backup DIR/backup").await?;
     site.run("stream stop stopped").await?;
     site.run("stream restart same --wait 30").await?;
     for name in ["updated", "added"] {
-        deploy(&site, name, 2).await?;
+        site.stream(name, 2).await?;
     }
 
     site.restore().await?;
@@ -861,16 +879,107 @@ async fn streaming_jobs_continue_from_their_latest_state() -> anyhow::Result<()>
 
     site.follow("streaming/stopped", "stream stop", "").await?;
     for name in ["updated", "added"] {
-        site.follow(&format!("streaming/{name}"), "stream update", &file(name))
+        site.follow(&format!("streaming/{name}"), "stream update", &stream_file(name))
             .await?;
     }
     site.wait_for_holds(&[]).await?;
     for name in ["same", "updated", "added"] {
         site.wait_for_output(name).await?;
-        // A listing can miss a file that is published meanwhile, and have a later one.
-        let is_exact = async || Ok(site.numbers(name)?.windows(2).all(|pair| pair[0] + 1 == pair[1]));
-        let waited = until("output without gaps or repeats", is_exact).await;
-        waited.with_context(|| format!("{name}: {:?}", site.numbers(name)))?;
+        site.wait_for_exact_output(name).await?;
+    }
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn no_decision_returns_a_streaming_job_to_outdated_state() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("outdated_streams", "streaming --store=DIR/store", "stream ls").await?;
+    let jobs = ["accepted", "ended", "stopped", "submitted", "moved"];
+    let [recreated @ .., _] = jobs;
+    for name in jobs {
+        site.stream(name, 1).await?;
+    }
+    // The backup's attempt of this job has a higher number than that of its successor.
+    site.run("stream restart stopped --wait 30").await?;
+    site.run("stream stop ended --wait 30").await?;
+    site.run("masters backup DIR/backup").await?;
+
+    for name in ["accepted", "stopped", "submitted", "moved"] {
+        site.run(&format!("stream stop {name} --wait 30")).await?;
+    }
+    let mut copy = std::process::Command::new("cp");
+    copy.args(["-a", "store", "other"]).current_dir(&site.shared);
+    ensure!(copy.status()?.success());
+    let mut published = BTreeMap::new();
+    for name in jobs {
+        published.insert(name, site.numbers(name)?.len());
+    }
+    site.run(&format!("stream update {} --store DIR/other", stream_file("moved")))
+        .await?;
+    for name in recreated {
+        site.run(&format!("stream rm {name}")).await?;
+        std::fs::remove_dir_all(site.shared.join(name))?;
+        site.stream(name, 2).await?;
+    }
+    // Each job gets ahead of the state that the backup names, which would therefore repeat numbers.
+    let pass = async |site: &Site, name: &str, count: usize| {
+        until(name, async || Ok(site.numbers(name)?.len() > count + 10)).await
+    };
+    for name in jobs {
+        pass(&site, name, published[name]).await?;
+    }
+    for name in ["ended", "stopped"] {
+        site.run(&format!("stream stop {name} --wait 30")).await?;
+    }
+
+    site.restore().await?;
+    let held = ["accepted", "moved", "stopped", "submitted"].map(|name| format!("streaming/{name}"));
+    site.wait_for_holds(&held.each_ref().map(String::as_str)).await?;
+    site.restart().await?;
+    site.wait_for_holds(&held.each_ref().map(String::as_str)).await?;
+    site.follow("streaming/stopped", "stream stop", "").await?;
+    site.follow("streaming/submitted", "stream update", &stream_file("submitted"))
+        .await?;
+    site.run("masters accept-backup streaming/accepted streaming/moved")
+        .await?;
+    for name in ["ended", "stopped"] {
+        site.run(&format!("stream restart {name} --wait 30")).await?;
+    }
+    for name in jobs {
+        pass(&site, name, site.numbers(name)?.len()).await?;
+        site.wait_for_exact_output(name).await?;
+    }
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_streaming_job_that_had_finished_in_the_backup_continues_its_later_run() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("finished_streams", "streaming --store=DIR/store", "stream ls").await?;
+    let jobs = ["recreated", "rerun"];
+    for name in jobs {
+        site.write_stream(name, 1, "rows = 3")?;
+        site.run(&format!("stream run DIR/{name}.sql --cpus 0.2")).await?;
+    }
+    site.run("masters backup DIR/backup").await?;
+    site.run("stream rm recreated").await?;
+    for name in jobs {
+        std::fs::remove_dir_all(site.shared.join(name))?;
+        site.write_stream(name, 2, "rate = 10")?;
+        site.run(&format!("stream run DIR/{name}.sql --cpus 0.2 --epoch-ms 200 --detach"))
+            .await?;
+        site.wait_for_output(name).await?;
+    }
+
+    site.restore().await?;
+    site.wait_for_holds(&["streaming/recreated", "streaming/rerun"]).await?;
+    for name in jobs {
+        site.follow(&format!("streaming/{name}"), "stream update", &stream_file(name))
+            .await?;
+        site.wait_for_output(name).await?;
+        site.wait_for_exact_output(name).await?;
     }
     site.stop().await
 }
