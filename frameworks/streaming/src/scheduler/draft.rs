@@ -111,6 +111,11 @@ impl Draft {
                 draft.job.record.ended_ms = Some(now);
             }
         }
+        let record = &mut draft.job.record;
+        if has_ended && record.outcome.is_none() {
+            // Otherwise the next scheduler would take the last attempt for a running one, and its end for the job's.
+            record.attempt.iter_mut().for_each(|attempt| attempt.over = true);
+        }
         if !request.action.starts_workers() {
             // A rollback must not undo the request to end the job.
             draft

@@ -471,6 +471,39 @@ async fn a_job_does_not_notice_that_its_scheduler_is_killed() {
 }
 
 #[tokio::test]
+async fn an_ended_job_that_waits_to_start_again_outlives_its_scheduler() {
+    let savepoint = Savepoint {
+        epoch: 9,
+        manifest: "clicks/attempt-1/9.json".to_owned(),
+        at_ms: 1,
+    };
+    let run = Change::Run(Box::new(JobSpec::from_yaml(CLICKS).unwrap()));
+    for (ended, start, epoch) in [(Ended::Finished, run, 0), (Ended::Savepoint, Change::Restart(None), 9)] {
+        let mut cluster = Cluster::start().await;
+        let first = cluster.run(CLICKS, 2).await;
+        cluster.until_running(&first, 1).await;
+        if ended == Ended::Savepoint {
+            cluster.change(Change::Stop).await.unwrap();
+        }
+        cluster
+            .write(|current| {
+                (current.epoch, current.manifest) = (savepoint.epoch, Some(savepoint.manifest.clone()));
+                current.savepoints.push(savepoint.clone());
+                current.ended = Some(ended);
+            })
+            .await;
+        cluster.wait("its end", |job| job.phase == JobPhase::Ended).await;
+        cluster.change(start).await.unwrap();
+
+        cluster.fail_over().await;
+        let offer = testing::offer("again", HOST, 1.0, 512.0, cluster.port..=cluster.port + 1);
+        let told = assignment(&cluster.launched_on(offer).await[0]);
+        assert_eq!((told.attempt, told.begin.epoch), (2, epoch), "{ended:?}");
+        assert_eq!(told.begin.savepoints, std::slice::from_ref(&savepoint), "{ended:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_job_scales_up_after_a_savepoint_when_there_is_capacity() {
     let mut cluster = Cluster::start().await;
     let first = cluster.run(CLICKS, 2).await;
