@@ -28,7 +28,7 @@ use super::request::{Action, Request};
 use super::state_host::{Sharing, StateHost};
 use super::store::{StoreError, read_commit_entry};
 use super::stored_job::StoredJob;
-use crate::assignment::CommitEntry;
+use crate::assignment::{CommitEntry, Ended};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct LaunchLabel {
@@ -125,47 +125,37 @@ impl Streaming {
         Ok(())
     }
 
-    /// Points a job's record at its latest state, if the job was created again, was run again after it had finished, or
-    /// has moved to another snapshot store since the backup. Returns true if it did.
+    /// Points a job's record at the state of its latest workers, if it names other state. Returns true if it did.
     async fn adopt_state(&mut self, name: &str, latest: &Reported) -> Result<bool, StoreError> {
         let Some((job, label)) = self.jobs.get(name).zip(latest.label.as_ref()) else {
             return Ok(false);
         };
         let record = job.record();
         let has_other_id = label.id != self.store.id(name);
-        let (mut stored, facts) = (job.stored(), job.facts().clone());
-        let runs_again = record.outcome == Some(Outcome::Finished) && !latest.was_stopped;
+        let has_finished = record.outcome == Some(Outcome::Finished);
         let is_outdated = if has_other_id {
             // If the backup's job has not started yet, the latest workers are those of its predecessor.
             let accepted_at = SystemTime::UNIX_EPOCH + Duration::from_millis(record.versions.at_ms);
             latest.started_at.is_none_or(|started_at| started_at > accepted_at)
         } else {
-            (runs_again || label.store() != record.spec().store) && latest.attempt > stored.last_attempt()
+            // Workers that resume the latest snapshot find it in their store, whichever one the backup names.
+            let resumes_latest = !has_finished && record.begin.is_none() && label.store() == record.spec().store;
+            !resumes_latest && record.attempt.as_ref().is_none_or(|last| last.number < latest.attempt)
         };
         // A team must not get another's state by taking its job's name.
         if !is_outdated || latest.role != self.role_of(record) {
             return Ok(false);
         }
 
+        let (mut stored, facts) = (job.stored(), job.facts().clone());
         if has_other_id {
             stored = without_history(stored);
-        } else if runs_again {
-            // The entry names the end of the earlier run. The next workers find the latest snapshot in the store.
-            let without_snapshot = |entry: &CommitEntry| {
-                Some(CommitEntry {
-                    attempt: entry.attempt,
-                    savepoints: entry.savepoints.clone(),
-                    ..CommitEntry::default()
-                })
-            };
-            let entry = read_commit_entry(self.store.state(), &label.id).await?;
-            let _ = self
-                .store
-                .fence_older_attempts(name, Some(entry), without_snapshot)
-                .await?;
+        } else {
+            self.forget_finished_run(name).await?;
         }
-        if runs_again {
-            // A finished job could only start again without state.
+        if has_finished {
+            // A finished job could only start again without state. If the later run has finished too, its next workers
+            // find that in the store.
             stored.record.outcome = Some(Outcome::Stopped);
         }
         stored.record.versions.spec.store = label.store();
@@ -186,6 +176,20 @@ impl Streaming {
         let job = Job::from_stored(stored, facts, Vec::new(), self.now());
         self.jobs.insert(name.to_owned(), job);
         Ok(true)
+    }
+
+    /// Removes the last snapshot of a finished run from a job's commit entry, because no attempt starts from it.
+    async fn forget_finished_run(&self, name: &str) -> Result<(), StoreError> {
+        let without_snapshot = |entry: &CommitEntry| {
+            (entry.ended == Some(Ended::Finished)).then(|| CommitEntry {
+                attempt: entry.attempt,
+                savepoints: entry.savepoints.clone(),
+                ..CommitEntry::default()
+            })
+        };
+        let entry = read_commit_entry(self.store.state(), self.store.id(name)).await?;
+        let written = self.store.fence_older_attempts(name, Some(entry), without_snapshot);
+        written.await.map(drop)
     }
 
     fn difference(&self, name: &str, latest: &Reported) -> Option<String> {
@@ -267,7 +271,8 @@ impl Streaming {
     }
 }
 
-/// Keeps a job's specification and desired state, and drops all that describes its snapshots.
+/// Keeps a job's specification and desired state. Drops its earlier versions, its log of changes, and all that
+/// describes its snapshots.
 fn without_history(StoredJob { record, options, .. }: StoredJob) -> StoredJob {
     let versions = record.versions;
     let record = Record {

@@ -210,10 +210,15 @@ impl Store {
         let former = self.ids.insert(record.name().to_owned(), id.clone());
         self.save(job).await?;
         if let Some(former) = former.filter(|former| *former != id) {
-            self.keys.delete(snapshot_key(&former)).await?;
-            self.keys.delete(worker_error_key(&former)).await?;
+            self.delete_worker_keys(&former).await?;
         }
         Ok(())
+    }
+
+    /// Deletes the keys that the workers of a job id write.
+    async fn delete_worker_keys(&self, id: &str) -> Result<(), StoreError> {
+        self.keys.delete(snapshot_key(id)).await?;
+        Ok(self.keys.delete(worker_error_key(id)).await?)
     }
 
     /// Caches a commit entry that a worker wrote.
@@ -256,10 +261,8 @@ impl Store {
     /// Deletes an ended job and its workers' keys.
     pub(super) async fn forget(&mut self, name: &str) -> Result<(), StoreError> {
         self.keys.delete(format!("{JOB}{name}")).await?;
-        let id = self.id(name);
-        for key in [snapshot_key(id), worker_error_key(id), snapshot_key(name)] {
-            self.keys.delete(key).await?;
-        }
+        self.delete_worker_keys(self.id(name)).await?;
+        self.keys.delete(snapshot_key(name)).await?;
         self.ids.remove(name);
         self.sizes.lock().remove(name);
         Ok(())

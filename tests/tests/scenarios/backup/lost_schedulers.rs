@@ -253,7 +253,8 @@ impl Site {
         until(name, async || Ok(self.numbers(name)?.len() > before)).await
     }
 
-    /// It waits because a listing can miss a file that is published meanwhile, and have a later one.
+    /// Waits until a job's numbers have no gaps or repeats. One listing is not enough: it can miss a file that is
+    /// published meanwhile, and have a later one.
     async fn wait_for_exact_output(&self, name: &str) -> anyhow::Result<()> {
         let is_exact = async || Ok(self.numbers(name)?.windows(2).all(|pair| pair[0] + 1 == pair[1]));
         let waited = until("output without gaps or repeats", is_exact).await;
@@ -958,26 +959,73 @@ async fn no_decision_returns_a_streaming_job_to_outdated_state() -> anyhow::Resu
 async fn a_streaming_job_that_had_finished_in_the_backup_continues_its_later_run() -> anyhow::Result<()> {
     require_isolation!();
     let mut site = Site::start("finished_streams", "streaming --store=DIR/store", "stream ls").await?;
-    let jobs = ["recreated", "rerun"];
-    for name in jobs {
+    let endless = ["recreated", "rerun", "stopped"];
+    for name in endless.into_iter().chain(["finished"]) {
         site.write_stream(name, 1, "rows = 3")?;
         site.run(&format!("stream run DIR/{name}.sql --cpus 0.2")).await?;
+        std::fs::remove_dir_all(site.shared.join(name))?;
     }
     site.run("masters backup DIR/backup").await?;
     site.run("stream rm recreated").await?;
-    for name in jobs {
-        std::fs::remove_dir_all(site.shared.join(name))?;
+    site.run("stream run DIR/finished.sql --cpus 0.2").await?;
+    for name in endless {
         site.write_stream(name, 2, "rate = 10")?;
         site.run(&format!("stream run DIR/{name}.sql --cpus 0.2 --epoch-ms 200 --detach"))
             .await?;
         site.wait_for_output(name).await?;
     }
+    site.run("stream stop stopped --wait 30").await?;
 
     site.restore().await?;
     site.wait_for_holds(&["streaming/recreated", "streaming/rerun"]).await?;
-    for name in jobs {
+    for name in ["recreated", "rerun"] {
         site.follow(&format!("streaming/{name}"), "stream update", &stream_file(name))
             .await?;
+    }
+    site.run(&format!("stream update {}", stream_file("stopped"))).await?;
+    for name in endless {
+        site.wait_for_output(name).await?;
+        site.wait_for_exact_output(name).await?;
+    }
+
+    // Only the snapshot store knows that this job's later run has finished too.
+    let restarted = site.run("stream restart finished --wait 30").await?;
+    let shown: Value = serde_json::from_str(&site.run("stream show finished -o json").await?)?;
+    ensure!(shown["outcome"] == "finished", "{restarted}{shown}");
+    assert_eq!(site.numbers("finished")?.len(), 3);
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_start_without_state_that_waited_in_the_backup_is_not_repeated() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("waiting_streams", "streaming --store=DIR/store", "stream ls").await?;
+    site.write_stream("finished", 1, "rows = 3")?;
+    site.run("stream run DIR/finished.sql --cpus 0.2").await?;
+    site.stream("stopped", 1).await?;
+    site.run("stream stop stopped --wait 30").await?;
+    site.write_stream("large", 1, "rate = 10")?;
+    site.run("stream update DIR/large.sql --cpus 3.5 --wait 30").await?;
+
+    let jobs = ["finished", "new", "stopped"];
+    for name in ["finished", "stopped"] {
+        std::fs::remove_dir_all(site.shared.join(name))?;
+    }
+    for name in jobs {
+        site.write_stream(name, 2, "rate = 10")?;
+        site.run(&format!("stream run DIR/{name}.sql --cpus 1 --epoch-ms 200 --detach"))
+            .await?;
+    }
+    site.run("masters backup DIR/backup").await?;
+    site.run("stream stop large --wait 30").await?;
+    for name in jobs {
+        site.wait_for_output(name).await?;
+    }
+
+    site.restore().await?;
+    site.wait_for_holds(&["streaming/large"]).await?;
+    for name in jobs {
         site.wait_for_output(name).await?;
         site.wait_for_exact_output(name).await?;
     }
