@@ -60,7 +60,7 @@ class Run:
     def _fits(self, stage: Stage, background: dict[Stage, Step], is_first: bool) -> bool:
         unfinished = sum(other.minutes for other, step in background.items() if step.is_running())
         # Without this, a slow machine that has no cache would never run the longest stages.
-        overrun = self.config.grace_minutes / 2 if is_first else 0
+        overrun = self.config.grace_minutes / 3 if is_first else 0
         return time.monotonic() + 60 * (stage.expected_minutes(self.cache) + unfinished - overrun) <= self.budget_end
 
     def _finish(self, step: Step) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 CI = Path(__file__).resolve().parents[1]
 STAGES = """
 budget_minutes = 55
-grace_minutes = 20
+grace_minutes = 30
 rules = [
     { paths = ["*.md"], stages = [] },
     { paths = ["a/*"], stages = ["a"] },
