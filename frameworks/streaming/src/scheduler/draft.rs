@@ -113,8 +113,8 @@ impl Draft {
         }
         let record = &mut draft.job.record;
         if has_ended && record.outcome.is_none() {
-            // Otherwise the next scheduler would take the last attempt for a running one, and its end for the job's.
-            record.attempt.iter_mut().for_each(|attempt| attempt.over = true);
+            // Otherwise the next scheduler would take the end of the last attempt for the end of the job.
+            record.end_attempt();
         }
         if !request.action.starts_workers() {
             // A rollback must not undo the request to end the job.
@@ -306,14 +306,14 @@ impl Draft {
         let earlier = earlier.filter(|trial| !trial.has_committed(entry) || trial.usable_fallback(entry).is_some());
         let has_worked = current.is_healthy && entry.manifest.is_some() && before.record.begin.is_none();
         let mut trial = earlier.unwrap_or_else(|| Trial {
-            after_attempt: before.last_attempt().max(entry.attempt),
+            after_attempt: before.record.last_attempt().max(entry.attempt),
             known_problems: current.problems.clone(),
             fallback: has_worked.then(|| before.to_fallback(&current.facts)),
             ..Trial::default()
         });
         if trial.has_committed(entry) {
             // The fallback reads the snapshots so far, but perhaps not those of this change.
-            trial.after_attempt = before.last_attempt();
+            trial.after_attempt = before.record.last_attempt();
         }
 
         let changes_program = self.changes_program(current);

@@ -153,7 +153,7 @@ impl Streaming {
             let mut placements = Vec::new();
             if recovered.framework_id.is_none() {
                 // The framework was removed, and all its tasks with it.
-                stored.record.attempt.iter_mut().for_each(|attempt| attempt.over = true);
+                stored.record.end_attempt();
             } else {
                 let (spec, options) = stored.launched();
                 for recorded in stored.record.attempt.iter().flat_map(|attempt| &attempt.workers) {

@@ -512,9 +512,7 @@ impl Job {
 
     fn enter_waiting(&mut self, now: Millis, not_before: Millis, placements: Option<Vec<Placement>>) {
         (self.status, self.diagnostics) = (None, Diagnostics::default());
-        if let Some(attempt) = &mut self.record.attempt {
-            attempt.over = true;
-        }
+        self.record.end_attempt();
         self.stage = Stage::Waiting(Waiting {
             since: now,
             not_before,

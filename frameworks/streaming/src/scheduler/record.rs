@@ -230,6 +230,18 @@ impl Record {
         }
     }
 
+    /// Returns the number of the last attempt, or 0 if there was none.
+    pub(super) fn last_attempt(&self) -> u64 {
+        self.attempt.as_ref().map_or(0, |attempt| attempt.number)
+    }
+
+    /// Marks the last attempt as over, so that no later scheduler takes it for a running one.
+    pub(super) fn end_attempt(&mut self) {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.over = true;
+        }
+    }
+
     /// Makes the next attempt start without state, with this planner version.
     pub(super) fn begin_without_state(&mut self, planner_version: u32) {
         self.set_planner(planner_version);

@@ -140,7 +140,7 @@ impl Streaming {
         } else {
             // Workers that resume the latest snapshot find it in their store, whichever one the backup names.
             let resumes_latest = !has_finished && record.begin.is_none() && label.store() == record.spec().store;
-            !resumes_latest && record.attempt.as_ref().is_none_or(|last| last.number < latest.attempt)
+            !resumes_latest && record.last_attempt() < latest.attempt
         };
         // A team must not get another's state by taking its job's name.
         if !is_outdated || latest.role != self.role_of(record) {
@@ -203,12 +203,12 @@ impl Streaming {
             .label
             .as_ref()
             .is_some_and(|label| label.id != self.store.id(name));
-        let is_later = has_other_id || latest.attempt > stored.last_attempt() || has_adopted_state(&stored);
+        let is_later = has_other_id || latest.attempt > stored.record.last_attempt() || has_adopted_state(&stored);
         let has_other_spec = latest
             .label
             .as_ref()
             .is_none_or(|label| label.checksum != checksum_of(&stored));
-        let is_running_in_backup = latest.attempt == stored.last_attempt() && job.attempt().is_some();
+        let is_running_in_backup = latest.attempt == stored.record.last_attempt() && job.attempt().is_some();
 
         if latest.was_stopped && !job.has_ended() && (is_later || is_running_in_backup) {
             return Some(format!(

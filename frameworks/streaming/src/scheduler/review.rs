@@ -203,7 +203,7 @@ impl Proposal<'_> {
             self.review_keyed_sinks(manifest, plan, &mut review);
         }
 
-        let last_attempt = self.before.attempt.as_ref().map_or(0, |attempt| attempt.number);
+        let last_attempt = self.before.last_attempt();
         let running = self.lineage.script_of(last_attempt);
         let can_commit = self.entry.attempt == last_attempt && self.entry.ended.is_none();
         review.needs_fence |=

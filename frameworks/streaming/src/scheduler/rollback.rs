@@ -25,7 +25,7 @@ impl Streaming {
         let mut stored = job.stored();
 
         // The change could still commit a snapshot that the fallback cannot read. The fence decides that race.
-        let was_launched = stored.last_attempt() > trial.after_attempt;
+        let was_launched = stored.record.last_attempt() > trial.after_attempt;
         if was_launched {
             let next = |entry: &CommitEntry| trial.usable_fallback(entry).map(|_| entry.fenced());
             match self

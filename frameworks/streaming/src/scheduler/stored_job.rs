@@ -130,10 +130,6 @@ impl From<Record> for StoredJob {
 }
 
 impl StoredJob {
-    pub(super) fn last_attempt(&self) -> u64 {
-        self.record.attempt.as_ref().map_or(0, |attempt| attempt.number)
-    }
-
     /// The specification and options with which the last attempt was launched, as far as they are known.
     pub(super) fn launched(&self) -> (&JobSpec, &WorkerOptions) {
         let running = self.record.attempt.as_ref().map(|attempt| attempt.program_version);

@@ -25,7 +25,6 @@ impl Job {
 
     /// Like [`Self::next_attempt`]. Returns `None` if the job has read all its input.
     pub(in crate::scheduler) fn next_commit_entry(&self, commit_entry: &CommitEntry) -> Option<CommitEntry> {
-        let last_attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let (epoch, manifest) = match &self.record.begin {
             None if commit_entry.ended == Some(Ended::Finished) => return None,
             None => (commit_entry.epoch, commit_entry.manifest.clone()),
@@ -33,7 +32,7 @@ impl Job {
             Some(StartPoint::Savepoint(savepoint)) => (savepoint.epoch, Some(savepoint.manifest.clone())),
         };
         Some(CommitEntry {
-            attempt: commit_entry.attempt.max(last_attempt).saturating_add(1),
+            attempt: commit_entry.attempt.max(self.record.last_attempt()).saturating_add(1),
             epoch,
             manifest,
             savepoints: self.savepoints_to_keep(commit_entry),
