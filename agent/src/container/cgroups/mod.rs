@@ -33,6 +33,7 @@ pub(crate) use mount_unified::mount_unified;
 pub use mounts::{Cgroups, Mounted, parse_mounts};
 pub use pids::Pids;
 pub(crate) use root::default_root;
+pub(crate) use stat_reader::LOW_OPEN_FILE_LIMIT;
 pub use stat_reader::StatFile;
 pub use unified::Unified;
 pub(crate) use unified::pressure;

@@ -23,13 +23,16 @@ pub type StatFile = (&'static str, fn(&[u8], &mut Usage));
 /// Longer files are truncated. The v2 `memory.stat` has about 2 kB.
 const TEXT_BYTES_MAX: usize = 8192;
 
+/// Up to this limit of open files, the agent needs all its descriptors for tasks, and keeps none for statistics.
+pub(crate) const LOW_OPEN_FILE_LIMIT: u64 = 4096;
+
 /// Reads the statistics of all containers.
 #[derive(Debug)]
 pub(super) struct StatReader {
     stat_files: Vec<(Arc<Hierarchy>, StatFile)>,
     open: Mutex<HashMap<ContainerId, Arc<Vec<OpenStatFile>>>>,
-    /// The number of additional files that may be kept open.
-    open_budget: AtomicUsize,
+    /// The number of files in `open`.
+    open_count: AtomicUsize,
 }
 
 /// An open file, and its parser.
@@ -37,12 +40,10 @@ type OpenStatFile = (OwnedFd, fn(&[u8], &mut Usage));
 
 impl StatReader {
     pub(super) fn new(stat_files: Vec<(Arc<Hierarchy>, StatFile)>) -> Self {
-        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         StatReader {
             stat_files,
             open: Mutex::default(),
-            // Leaves a quarter of the limit for the agent's other files.
-            open_budget: AtomicUsize::new(usize::try_from(limit / 4 * 3).unwrap_or(usize::MAX)),
+            open_count: AtomicUsize::new(0),
         }
     }
 
@@ -80,7 +81,7 @@ impl StatReader {
     /// Closes the files of a container.
     pub(super) fn forget(&self, container: &ContainerId) {
         if let Some(files) = self.open.lock().remove(container) {
-            self.open_budget.fetch_add(files.len(), Relaxed);
+            self.open_count.fetch_sub(files.len(), Relaxed);
         }
     }
 
@@ -98,17 +99,24 @@ impl StatReader {
 
     fn cache(&self, container: &ContainerId, files: Vec<OpenStatFile>) -> Arc<Vec<OpenStatFile>> {
         let (count, files) = (files.len(), Arc::new(files));
-        let fits = self
-            .open_budget
-            .fetch_update(Relaxed, Relaxed, |open_budget| open_budget.checked_sub(count));
+        let budget = open_budget();
+        let add = |open: usize| Some(open + count).filter(|open| *open <= budget);
+        let fits = self.open_count.fetch_update(Relaxed, Relaxed, add);
         if fits.is_ok()
             && let Some(replaced) = self.open.lock().insert(container.clone(), Arc::clone(&files))
         {
             // Another thread opened them concurrently.
-            self.open_budget.fetch_add(replaced.len(), Relaxed);
+            self.open_count.fetch_sub(replaced.len(), Relaxed);
         }
         files
     }
+}
+
+/// Returns the number of files that may be kept open. It follows the limit, which `prlimit` can change at any time.
+fn open_budget() -> usize {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    // The last quarter is for the agent's other files, which also grow with the number of containers.
+    usize::try_from(limit.saturating_sub(LOW_OPEN_FILE_LIMIT) / 4 * 3).unwrap_or(usize::MAX)
 }
 
 /// Splits each line at its first space.

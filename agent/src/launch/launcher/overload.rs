@@ -3,17 +3,18 @@
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
+use crate::container::cgroups::LOW_OPEN_FILE_LIMIT;
 use crate::core::{FailureKind, LaunchFailure};
 
 /// The descriptors that are left for the journal, for results, and for the launches in progress.
 const RESERVE: u64 = 96;
 
-/// Counting takes time, so an agent with a higher limit counts only after a launch has failed.
-const LOW_LIMIT: u64 = 4096;
-
-/// Refuses a task that would use up the reserve.
+/// Refuses a task that would use up the reserve. Counting takes time, so an agent with a high limit counts only after a
+/// launch has failed.
 pub(super) fn admit() -> Result<(), LaunchFailure> {
-    let limit = getrlimit(Resource::Nofile).current.filter(|limit| *limit <= LOW_LIMIT);
+    let limit = getrlimit(Resource::Nofile)
+        .current
+        .filter(|limit| *limit <= LOW_OPEN_FILE_LIMIT);
     limit.and_then(shortage).map_or(Ok(()), Err)
 }
 

@@ -15,14 +15,16 @@ async fn tasks_wait_for_an_agent_that_is_short_of_descriptors() -> anyhow::Resul
     require_isolation!();
     let mut teams = start(Cluster::builder("jobs-descriptors")).await?;
     let pid = teams.cluster.agent(0).pid().context("a running agent")?;
-    let limit = Some(std::fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64 + 140);
+    let descriptors = format!("/proc/{pid}/fd");
+    let open_files = || std::fs::read_dir(&descriptors).map(|open| open.count() as u64);
+    let limit = open_files()? + 140;
     let pid = Pid::from_raw(pid.try_into()?).context("a pid")?;
     prlimit(
         Some(pid),
         Resource::Nofile,
         Rlimit {
-            current: limit,
-            maximum: limit,
+            current: Some(limit),
+            maximum: Some(limit),
         },
     )?;
 
@@ -30,6 +32,10 @@ async fn tasks_wait_for_an_agent_that_is_short_of_descriptors() -> anyhow::Resul
     let fields = json!({ "command": command, "array": "1-60", "cpus": 0.01, "mem": 8, "at_most_once": true });
     teams.a.succeed(&["job", "run", &job(&teams, "many", fields)?]).await?;
     until_shown(&teams.a, "many", "open files").await?;
+    // Statistics take a dozen files for each container, which must not stay open at the cost of later launches.
+    teams.a.succeed(&["stats", "--interval=0"]).await?;
+    let open = open_files()?;
+    assert!(open + 20 < limit, "{open} of {limit} files are open");
     teams.file("go", "")?;
     teams.a.succeed(&["job", "wait", "many"]).await?;
     assert_eq!(lines(&teams, "started").len(), 60);
