@@ -112,7 +112,9 @@ class Budget(Sandbox):
         self.assertIn("b", passed_steps(self.call(".ci/run", "--budget=20")))
 
     def test_a_step_that_hangs_fails(self):
-        self.write(".ci/stages.toml", STAGES.replace("= 55", "= 0").replace("grace_minutes = 30", "grace_minutes = 0.01"))
+        self.write(
+            ".ci/stages.toml", STAGES.replace("= 55", "= 0").replace("grace_minutes = 30", "grace_minutes = 0.01")
+        )
         lines = self.call(".ci/run", code=1, PREPARE="sleep 600")
         self.assertRegex(lines[-3], "^TIMEOUT .* prepare$")
         self.assertEqual(lines[-1], "0 passed, 1 failed, 0 skipped")
