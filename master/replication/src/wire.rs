@@ -44,8 +44,8 @@ const MESSAGE: &NestedFields = &NestedFields(&[
     (9, NestedFields(&[(2, NestedFields(&[(1, NestedFields(&[]))]))])),
 ]);
 
-/// Rejects protobuf groups, which raft never uses. rust-protobuf 2 skips them recursively, so nested groups would
-/// overflow the stack (RUSTSEC-2024-0437).
+/// Rejects protobuf groups, which raft never uses. Some versions of rust-protobuf skip them recursively, so that
+/// nested groups overflow the stack (RUSTSEC-2024-0437).
 fn reject_groups(mut bytes: &[u8], nested: &NestedFields) -> Option<()> {
     while !bytes.is_empty() {
         let tag = varint(&mut bytes)?;
