@@ -921,7 +921,7 @@ async fn no_decision_returns_a_streaming_job_to_outdated_state() -> anyhow::Resu
     for name in recreated {
         site.run(&format!("stream rm {name}")).await?;
         std::fs::remove_dir_all(site.shared.join(name))?;
-        site.stream(name, 2).await?;
+        site.stream(name, if name == "submitted" { 2 } else { 1 }).await?;
     }
     // Each job gets ahead of the state that the backup names, which would therefore repeat numbers.
     let pass = async |site: &Site, name: &str, count: usize| {
@@ -949,6 +949,54 @@ async fn no_decision_returns_a_streaming_job_to_outdated_state() -> anyhow::Resu
     }
     for name in jobs {
         pass(&site, name, site.numbers(name)?.len()).await?;
+        site.wait_for_exact_output(name).await?;
+    }
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn the_script_of_the_backup_needs_consent_to_run_on_the_state_of_another() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("other_script", "streaming --store=DIR/store", "stream ls").await?;
+    let jobs = ["recreated", "returned", "updated"];
+    for name in jobs {
+        site.stream(name, 1).await?;
+    }
+    site.run("masters backup DIR/backup").await?;
+    site.run("stream stop recreated --wait 30").await?;
+    site.run("stream rm recreated").await?;
+    std::fs::remove_dir_all(site.shared.join("recreated"))?;
+    for name in jobs {
+        site.stream(name, 2).await?;
+    }
+
+    site.restore().await?;
+    let held = jobs.map(|name| format!("streaming/{name}"));
+    site.wait_for_holds(&held.each_ref().map(String::as_str)).await?;
+    site.restart().await?;
+    site.wait_for_holds(&held.each_ref().map(String::as_str)).await?;
+    site.run("masters accept-backup --all").await?;
+    for name in jobs {
+        until("the refusal of the workers", async || {
+            let shown = site.run(&format!("stream show {name}")).await?;
+            Ok(shown.contains("failed: worker 0: the snapshot was written by another script"))
+        })
+        .await?;
+    }
+
+    site.run(&format!("stream update {} --allow-state-loss", stream_file("returned")))
+        .await?;
+    site.wait_for_output("returned").await?;
+    // The scheduler now knows the script of the state, so the backup's script needs no consent.
+    site.stream("returned", 1).await?;
+    for name in ["recreated", "updated"] {
+        site.write_stream(name, 1, "rate = 10")?;
+        site.run(&format!("stream update {} --allow-state-loss", stream_file(name)))
+            .await?;
+    }
+    for name in jobs {
+        site.wait_for_output(name).await?;
         site.wait_for_exact_output(name).await?;
     }
     site.stop().await

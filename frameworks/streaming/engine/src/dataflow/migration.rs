@@ -35,7 +35,8 @@ pub struct Resume {
     /// The resets of sources, in order. Each run applies them, so remove them once it has committed a snapshot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resets: Vec<SourceReset>,
-    /// The script that wrote the snapshot, for a snapshot that has none.
+    /// The script that wrote the snapshot, for a snapshot that has none. It is ignored if the snapshot has the hash of
+    /// another script.
     pub previous: Option<Script>,
     /// True to take a snapshot every second until the job works, however long its epochs are.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

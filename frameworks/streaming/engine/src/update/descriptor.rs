@@ -20,14 +20,16 @@ const VERSION: u32 = 1;
 /// The version for state with the [`legacy`] functions. Release 0.1.3 lacks them, and refuses it.
 const LEGACY_FUNCTIONS_VERSION: u32 = 2;
 const REMEDY: &str = "go back to the old script, or add --allow-state-loss";
+const UNKNOWN_SCRIPT: &str =
+    "the snapshot was written by another script, which is unknown; go back to that script, or add --allow-state-loss";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Descriptor {
     version: u32,
     /// The script without credentials. A Rust job has none, and neither has a job whose scheduler records its scripts.
     origin: Option<PlanOrigin>,
-    /// Hashes of the script and of the plan's text, for an omitted script of which the scheduler has no record. Either
-    /// identifies it: the first survives an upgrade, and the second a change of comments or options.
+    /// Hashes of the script and of the plan's text, which identify an omitted script. The first survives an upgrade, and
+    /// the second a change of comments or options.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     hashes: Vec<u64>,
     steps: Layouts,
@@ -48,6 +50,13 @@ impl Descriptor {
             Ok(descriptor) if matches!(descriptor.version, VERSION | LEGACY_FUNCTIONS_VERSION) => Ok(Some(descriptor)),
             _ => Err("the snapshot was written by a newer release; upgrade Proffer on all agents".to_owned()),
         }
+    }
+
+    /// Returns true if the snapshot is known to be that of another script.
+    fn rules_out(&self, origin: &PlanOrigin) -> bool {
+        let hash = origin.clone().without_credentials();
+        let hash = hash.map(|origin| key::hash_bytes(origin.script.as_bytes()));
+        self.hashes.first().is_some_and(|stored| Some(*stored) != hash)
     }
 }
 
@@ -183,6 +192,8 @@ fn writing_plan(stored: Option<&Descriptor>, current: &Descriptor, origin: &Plan
         mode: if script.at_end { Mode::AtEnd } else { Mode::Accepted },
         ..*origin
     });
+    // The scheduler finds the script by the number of an attempt, and numbers can repeat after a restore of the masters.
+    let previous = previous.filter(|previous| !stored.is_some_and(|stored| stored.rules_out(previous)));
     let fits = |steps: &Layouts| stored.is_none_or(|stored| stored.steps == *steps);
     let Some(old) = stored.and_then(|stored| stored.origin.clone()).or(previous) else {
         let is_same = stored.map_or(!resume.allow_state_loss, |stored| {
@@ -211,9 +222,7 @@ fn check_consent(old: Option<&Plan>, new: &Plan, resume: &Resume) -> Result<(), 
             Err(format!("the new script loses state: {}; {REMEDY}", update.losses()))
         }
         Some(_) => Ok(()),
-        None => Err(format!(
-            "the snapshot was written by another script, which is unknown; {REMEDY}"
-        )),
+        None => Err(UNKNOWN_SCRIPT.to_owned()),
     }
 }
 
@@ -310,6 +319,21 @@ mod tests {
         ));
         assert!(!is_legacy("", Some(PlanVersion::V3)));
         assert!(!is_legacy("", None));
+    }
+
+    /// With another hash, no job could be updated from a snapshot of an earlier release.
+    #[test]
+    fn the_hash_of_a_script_is_that_of_earlier_releases() {
+        let text = include_str!("../../tests/fixtures/state/descriptor-1.json");
+        let mut descriptor = Descriptor::read(&restore(text)).unwrap().unwrap();
+        let mut origin = descriptor.origin.take().unwrap();
+        assert!(!descriptor.rules_out(&origin));
+
+        descriptor.hashes = vec![0x3718_2b91_0c70_33c2];
+        assert!(descriptor.rules_out(&origin));
+        origin.script =
+            "CREATE SOURCE s (n BIGINT) WITH (connector = 'kafka', password = 'x'); -- a comment".to_owned();
+        assert!(!descriptor.rules_out(&origin));
     }
 
     #[test]

@@ -197,6 +197,32 @@ fn a_refused_script_leaves_the_snapshot_to_the_old_one_and_consent_accepts_it() 
     files.check(&mut job, "o", QUERIES[3]);
 }
 
+/// A scheduler that was restored from a backup can name the wrong script.
+#[test]
+fn a_previous_script_counts_only_if_it_wrote_the_snapshot() {
+    let (files, mut job, mut dice) = (Files::new(), Job::new(), Dice(4));
+    let queries = ["SELECT id, n FROM t WHERE n > 6", QUERIES[1]];
+    let [outdated, latest] = queries.map(|query| files.script(&[("o", query)]));
+    job.resume.omit_script = true;
+    files.write(&mut dice);
+    job.start(&latest, 1);
+    files.check(&mut job, "o", queries[1]);
+
+    job.resume.previous = Some(Script::new(outdated.clone(), false));
+    let refusal = job.refusal(&outdated);
+    assert!(refusal.contains("written by another script"), "{refusal}");
+    // Consent changes nothing here. A rebuild would insert the rows with n from 4 to 6 a second time.
+    job.resume.allow_state_loss = true;
+    job.start(&latest, 1);
+    files.write(&mut dice);
+    files.check(&mut job, "o", queries[1]);
+
+    job.resume.allow_state_loss = false;
+    job.resume.previous = Some(Script::new(latest, false));
+    job.start(&outdated, 1);
+    files.check(&mut job, "o", queries[0]);
+}
+
 #[test]
 fn a_reloaded_lookup_table_loses_its_old_rows_and_the_stream_keeps_its_state() {
     let (files, mut job) = (Files::new(), Job::new());

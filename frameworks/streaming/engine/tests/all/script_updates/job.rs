@@ -58,6 +58,8 @@ impl Job {
     /// Starts the job, which must refuse the script.
     pub(crate) fn refusal(&mut self, script: &str) -> String {
         self.start(script, 1);
+        let has_ended = || self.thread.as_ref().unwrap().is_finished();
+        Wait::up_to(Duration::from_secs(90)).blocking("the refusal", has_ended);
         self.thread.take().unwrap().join().unwrap().unwrap_err().to_string()
     }
 
