@@ -12,15 +12,6 @@ use anyhow::Context as _;
 use crate::hosts::run;
 use crate::site::Site;
 
-/// Runs its arguments with the boot id in the file `$0`. It first drops the namespace's copies of loop mounts, which
-/// would keep the volumes of concurrent tests busy.
-const REBOOT: &str = r#"
-    findmnt --raw --noheadings --output SOURCE,TARGET | while read -r source target; do
-        case $source in /dev/loop*) umount --lazy "$target";; esac
-    done
-    mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"
-"#;
-
 impl Site {
     /// Cuts the power of all hosts at once, and boots them again. Returns the number of volumes that were mounted.
     pub async fn power_cycle(&mut self) -> anyhow::Result<usize> {
@@ -53,11 +44,7 @@ impl Site {
         fs::remove_dir_all(home.join("run"))?;
         let boot_id = home.join("boot_id");
         fs::write(&boot_id, format!("{}\n", uuid::Uuid::new_v4()))?;
-        let spec = self.process(agent).spec_mut();
-        let program = std::mem::replace(&mut spec.program, "/usr/bin/unshare".into());
-        let (boot_id, program) = (boot_id.to_string_lossy(), program.to_string_lossy());
-        let wrapper = ["--mount", "sh", "-c", REBOOT, &boot_id, &program];
-        spec.args.splice(0..0, wrapper.map(str::to_owned));
+        self.bind_mount(agent, &boot_id, Path::new("/proc/sys/kernel/random/boot_id"));
         Ok(())
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use proffer::local::{LocalProcess, cgroups_left};
@@ -29,6 +29,15 @@ pub const SERVICES_PORT: u16 = 8090;
 pub const JOBS_PORT: u16 = 5054;
 /// The control port of each streaming scheduler.
 pub const STREAMING_PORT: u16 = 5053;
+
+/// Mounts `$0` on `$1`, and runs the other arguments. It first drops the namespace's copies of loop mounts, which would
+/// keep the volumes of concurrent tests busy.
+const BIND_MOUNT: &str = r#"
+    findmnt --raw --noheadings --output SOURCE,TARGET | while read -r source target; do
+        case $source in /dev/loop*) umount --lazy "$target";; esac
+    done
+    mount --bind "$0" "$1" && shift && exec "$@"
+"#;
 
 /// The placement of processes on hosts.
 #[derive(Debug, Clone, Copy)]
@@ -260,6 +269,15 @@ impl Site {
         process.restart()?;
         process.address(DEADLINE).await?;
         Ok(())
+    }
+
+    /// From its next start on, a process and its tasks see `source` at `target`. Other processes do not.
+    pub fn bind_mount(&mut self, process: &str, source: &Path, target: &Path) {
+        let spec = self.process(process).spec_mut();
+        let program = std::mem::replace(&mut spec.program, "/usr/bin/unshare".into());
+        let paths = [source, target, &program].map(|path| path.display().to_string());
+        let wrapper = ["--mount", "sh", "-c", BIND_MOUNT].map(str::to_owned);
+        spec.args.splice(0..0, wrapper.into_iter().chain(paths));
     }
 
     /// Stops everything. After a scenario that passed, it checks that no cgroup is left, and removes the files.

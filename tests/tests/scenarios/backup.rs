@@ -14,7 +14,7 @@ use crate::masters::command;
 use crate::{proffer, shell, succeed, until};
 
 /// Replaces a master's work directory with one restored from a backup. Returns the command's messages.
-async fn restore(work: &Path, backup: &str) -> anyhow::Result<String> {
+pub(crate) async fn restore(work: &Path, backup: &str) -> anyhow::Result<String> {
     let old = work.with_extension("old");
     std::fs::rename(work, &old)?;
     let (_, messages) = succeed(

@@ -1,6 +1,7 @@
 //! Streaming jobs are exactly-once across crashes, rescaling and script updates, and recover quickly.
 
 mod changes;
+mod local_stores;
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
