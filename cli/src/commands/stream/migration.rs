@@ -97,6 +97,8 @@ pub(super) async fn update(target: &StreamingArgs, update: &UpdateArgs, args: &M
             args.accept_unchecked()?;
             ("PUT", job_path(name))
         }
+        // A job that a restore has lost is not listed, but has state.
+        None if args.allow_state_loss => ("PUT", format!("{}?allow_state_loss=true", job_path(name))),
         _ => ("PUT", job_path(name)),
     };
     let accepted: Accepted = decode(client.change(method, &path, Some(json!(job))).await?)?;

@@ -232,13 +232,13 @@ impl Streaming {
         mut admitted: Admitted,
     ) -> Result<Reviewed, RequestError> {
         let name = &request.name;
+        let (draft, lost_id) = self.final_draft(context, request, &mut admitted.plans).await?;
         let Draft {
             mut job,
             facts,
             mut response,
-        } = self.final_draft(context, request, &mut admitted.plans).await?;
+        } = draft;
         response.review.warnings.extend(admitted.warnings);
-        let lost_id = self.continue_held_job(context, request, &mut job)?;
         if response.change.is_none() && lost_id.is_none() {
             restores::resolve(context, request);
             return Ok(response);
@@ -269,7 +269,7 @@ impl Streaming {
         Ok(response)
     }
 
-    /// Drafts a change for the job's latest snapshot.
+    /// Drafts a change for the job's latest snapshot. Also returns the id of that state, if a restore has lost it.
     ///
     /// A review is about one snapshot. If the running attempt could replace that by one of another script, the attempt
     /// is fenced. If it commits first, the draft is repeated. A job with short epochs could win that race forever, so
@@ -279,7 +279,7 @@ impl Streaming {
         context: &mut Context<Message>,
         request: &Request,
         plans: &mut Plans,
-    ) -> Result<Draft, RequestError> {
+    ) -> Result<(Draft, Option<String>), RequestError> {
         let name = &request.name;
         let mut has_lost_race = false;
         loop {
@@ -293,6 +293,7 @@ impl Streaming {
             }
             let mut draft = Draft::new(current.as_ref(), request, plans, self.now())?;
             self.check_beside_others(context, request, &mut draft)?;
+            let lost_id = self.continue_held_job(context, request, &mut draft)?;
             if let Some(text) = draft
                 .response
                 .review
@@ -303,7 +304,7 @@ impl Streaming {
             }
 
             let Some(reviewed) = reviewed.filter(|_| draft.response.review.needs_fence) else {
-                return Ok(draft);
+                return Ok((draft, lost_id));
             };
             let manifest = reviewed.0.manifest.clone();
             let next = |entry: &CommitEntry| (has_lost_race || entry.manifest == manifest).then(|| entry.fenced());
@@ -311,7 +312,7 @@ impl Streaming {
                 let is_reviewed = fenced.0.manifest == manifest;
                 self.commit_entries.insert(name.clone(), fenced);
                 if is_reviewed {
-                    return Ok(draft);
+                    return Ok((draft, lost_id));
                 }
             }
             has_lost_race = true;

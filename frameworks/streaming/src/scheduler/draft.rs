@@ -257,6 +257,7 @@ impl Draft {
         plans: &mut Plans,
         now: Millis,
     ) -> Result<(), Rejection> {
+        self.job.recognize_lost_script();
         let proposal = Proposal {
             before: &current.job.record,
             after: &self.job.record,

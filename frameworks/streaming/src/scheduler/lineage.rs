@@ -31,6 +31,17 @@ pub(super) struct Lineage {
     /// The last attempt before the job changed its queries, read input again, or left the line of its savepoints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) diverged_after: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lost: Option<LostAttempt>,
+}
+
+/// The latest attempt before a restore of the masters, which the backup lacks. Its script is unknown until a user
+/// submits it again.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct LostAttempt {
+    number: u64,
+    /// The checksum of its definition.
+    checksum: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -97,6 +108,29 @@ impl Lineage {
     /// The script that wrote a snapshot, if it is known.
     pub(super) fn author_of(&self, manifest: &str) -> Option<&Program> {
         self.script_of(attempt_of(manifest)?)
+    }
+
+    /// Records an attempt that only the agents know, with the checksum of its definition.
+    pub(super) fn record_lost(&mut self, number: u64, checksum: u32) {
+        self.lost = Some(LostAttempt { number, checksum });
+        if let Some(migration) = &mut self.migration {
+            // That consent was about earlier state.
+            migration.allow_state_loss = false;
+        }
+    }
+
+    /// Learns the script of the lost attempt, if `checksum` is that of its definition.
+    pub(super) fn recognize(&mut self, checksum: u32, program: Program) {
+        let lost = self.lost.filter(|lost| lost.checksum == checksum);
+        if let Some(lost) = lost.filter(|lost| self.script_of(lost.number).is_none()) {
+            self.add_run(&program, lost.number, false);
+        }
+    }
+
+    /// The lost attempt, if the snapshot store may have a commit of it that is at least as new as `entry`.
+    pub(super) fn lost_since(&self, entry: &CommitEntry) -> Option<u64> {
+        let written_by = entry.manifest.as_deref().and_then(attempt_of).unwrap_or(0);
+        self.lost.map(|lost| lost.number).filter(|lost| written_by <= *lost)
     }
 
     /// The change that the snapshot in `entry` has not undergone yet.
@@ -182,7 +216,10 @@ impl Lineage {
         needs_cleanup: bool,
     ) {
         let latest = entry.manifest.as_deref().and_then(attempt_of);
-        let essential: BTreeSet<u64> = latest.into_iter().chain(previous).collect();
+        let essential: BTreeSet<u64> = [latest, previous, self.lost_since(entry)]
+            .into_iter()
+            .flatten()
+            .collect();
         let savepoints = entry.savepoints.iter();
         let savepoints = savepoints.filter_map(|savepoint| attempt_of(&savepoint.manifest));
         let abandoned = self.abandoned_runs(entry, program).map(ScriptRuns::last_attempt);
@@ -191,17 +228,7 @@ impl Lineage {
             let kept = needed.iter().filter(|attempt| runs.includes(**attempt));
             runs.attempts = kept.map(|attempt| (*attempt, *attempt)).collect();
         }
-        if *program != Program::Own {
-            let known = self.scripts.extract_if(.., |runs| runs.program == *program).next();
-            let mut attempts = known.map(|runs| runs.attempts).unwrap_or_default();
-            attempts.push((entry.attempt, entry.attempt));
-            let program = program.clone();
-            self.scripts.push(ScriptRuns {
-                program,
-                attempts,
-                needs_cleanup,
-            });
-        }
+        self.add_run(program, entry.attempt, needs_cleanup);
         let mut bytes: usize = self.scripts.iter().map(ScriptRuns::bytes).sum();
         self.scripts.retain(|runs| {
             let is_essential = runs.includes(entry.attempt) || essential.iter().any(|attempt| runs.includes(*attempt));
@@ -209,6 +236,20 @@ impl Lineage {
             bytes -= if is_kept { 0 } else { runs.bytes() };
             is_kept
         });
+    }
+
+    fn add_run(&mut self, program: &Program, attempt: u64, needs_cleanup: bool) {
+        if *program != Program::Own {
+            let known = self.scripts.extract_if(.., |runs| runs.program == *program).next();
+            let mut attempts = known.map(|runs| runs.attempts).unwrap_or_default();
+            attempts.push((attempt, attempt));
+            let program = program.clone();
+            self.scripts.push(ScriptRuns {
+                program,
+                attempts,
+                needs_cleanup,
+            });
+        }
     }
 }
 
@@ -326,6 +367,26 @@ mod tests {
         assert!(Lineage::derive(&record).is_empty());
         launch(&mut record, 4);
         assert_eq!(known(&Lineage::derive(&record)), [4]);
+    }
+
+    #[test]
+    fn the_script_of_a_lost_attempt_is_learned_by_its_checksum_and_kept_until_a_later_commit() {
+        let script = |text: &str| Program::UpdatingSql(text.to_owned());
+        let text = include_str!("../../tests/fixtures/lineage-3.json");
+        let mut lineage: Lineage = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&lineage).unwrap(), text.trim_end());
+
+        lineage.recognize(8, script("other"));
+        assert_eq!(known(&lineage), [1]);
+        lineage.recognize(7, script("b"));
+        for attempt in 4..7 {
+            lineage.record_launch(&entry(attempt, 1, None), Some(attempt - 1), &script("c"), false);
+        }
+        assert_eq!(lineage.lost_since(&entry(7, 3, None)), Some(3));
+        assert_eq!(lineage.script_of(3), Some(&script("b")));
+
+        lineage.record_launch(&entry(7, 6, None), Some(6), &script("c"), false);
+        assert_eq!(known(&lineage), [6, 7]);
     }
 
     #[test]

@@ -13,16 +13,18 @@ use std::time::{Duration, SystemTime};
 use proffer_sdk::Context;
 use proffer_sdk::internal::RequestError;
 use proffer_sdk::operator::TaskRecord;
-use proffer_sdk::proto::internal::restore::{checksum, launch_of};
+use proffer_sdk::proto::internal::restore::launch_of;
 use proffer_sdk::proto::v1::TaskState;
 use proffer_sdk::restore::Restore;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::JobDefinition;
+use super::draft::Draft;
 use super::event_loop::{Message, Streaming};
 use super::job::Job;
 use super::launching::attempt_of_task;
+use super::lineage::Migration;
 use super::record::{Attempt, Outcome, Record};
 use super::request::{Action, Request};
 use super::state_host::{Sharing, StateHost};
@@ -47,7 +49,7 @@ impl LaunchLabel {
     pub(super) fn new(id: &str, job: &StoredJob) -> Self {
         Self {
             id: id.to_owned(),
-            checksum: checksum_of(job),
+            checksum: job.checksum(),
             state_host: job.rollout.state_host.clone(),
             settings: settings_of(job),
         }
@@ -125,7 +127,8 @@ impl Streaming {
         Ok(())
     }
 
-    /// Points a job's record at the state of its latest workers, if it names other state. Returns true if it did.
+    /// Points a job's record at the state of its latest workers, if it names other state, or another definition may have
+    /// written that state. Returns true if it did.
     async fn adopt_state(&mut self, name: &str, latest: &Reported) -> Result<bool, StoreError> {
         let Some((job, label)) = self.jobs.get(name).zip(latest.label.as_ref()) else {
             return Ok(false);
@@ -140,7 +143,8 @@ impl Streaming {
         } else {
             // Workers that resume the latest snapshot find it in their store, whichever one the backup names.
             let resumes_latest = !has_finished && record.begin.is_none() && label.store() == record.spec().store;
-            !resumes_latest && record.last_attempt() < latest.attempt
+            let is_unchanged = label.checksum == job.stored().checksum();
+            !(resumes_latest && is_unchanged) && record.last_attempt() < latest.attempt
         };
         // A team must not get another's state by taking its job's name.
         if !is_outdated || latest.role != self.role_of(record) {
@@ -168,6 +172,8 @@ impl Streaming {
             workers: Vec::new(),
             over: true,
         });
+        stored.lineage.record_lost(latest.attempt, label.checksum);
+        stored.recognize_lost_script();
         stored.rollout.trial = None;
         stored.rollout.state_host = label.untestable_state_host();
         self.store.create_as(&stored, label.id.clone()).await?;
@@ -207,7 +213,7 @@ impl Streaming {
         let has_other_spec = latest
             .label
             .as_ref()
-            .is_none_or(|label| label.checksum != checksum_of(&stored));
+            .is_none_or(|label| label.checksum != stored.checksum());
         let is_running_in_backup = latest.attempt == stored.record.last_attempt() && job.attempt().is_some();
 
         if latest.was_stopped && !job.has_ended() && (is_later || is_running_in_backup) {
@@ -227,13 +233,14 @@ impl Streaming {
         &self,
         context: &mut Context<Message>,
         request: &Request,
-        job: &mut StoredJob,
+        Draft { job, response, .. }: &mut Draft,
     ) -> Result<Option<String>, RequestError> {
         let name = &request.name;
         let restore = context
             .restore()
             .filter(|restore| restore.is_held(name) && request.action.starts_workers());
         let Some(Reported {
+            attempt,
             role,
             label: Some(label),
             ..
@@ -242,11 +249,11 @@ impl Streaming {
             return Ok(None);
         };
 
-        let checksum = checksum_of(job);
+        let checksum = job.checksum();
         let is_from_backup = self
             .jobs
             .get(name)
-            .is_some_and(|stored| checksum_of(&stored.stored()) == checksum);
+            .is_some_and(|stored| stored.stored().checksum() == checksum);
         let is_new_file = matches!(request.action, Action::Run(_) | Action::Update(_)) && !is_from_backup;
         // A team must not get another's state by taking its job's name.
         let is_owner = role == self.role_of(&job.record);
@@ -263,6 +270,17 @@ impl Streaming {
         // A rollback would return to the backup's version.
         job.rollout.trial.iter_mut().for_each(|trial| trial.fallback = None);
         let has_id = label.id == self.store.id(name) && self.jobs.contains_key(name);
+        if !has_id && checksum != label.checksum && job.record.spec().sql.is_some() {
+            // The change was reviewed as that of a new job, which has no state to lose.
+            response
+                .review
+                .require_consent_for_lost_script(name, request.allow_state_loss);
+            job.lineage.set_migration(Some(Migration {
+                after_attempt: attempt,
+                allow_state_loss: request.allow_state_loss,
+                ..Migration::default()
+            }));
+        }
         job.rollout.state_host = match has_id && !has_adopted_state(job) {
             true => label.state_host,
             false => label.untestable_state_host(),
@@ -338,10 +356,6 @@ fn require_settings(name: &str, submitted: &Settings, latest: &Settings) -> Resu
         "`{name}` is held after a restore, and its latest version had {}; submit its current file with these settings",
         Vec::from_iter(fields.into_iter().map(describe)).join(", ")
     )))
-}
-
-fn checksum_of(job: &StoredJob) -> u32 {
-    checksum(&(job.record.spec(), &job.options))
 }
 
 /// Returns the latest attempt of each job that had workers after the backup, by name.

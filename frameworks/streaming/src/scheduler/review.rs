@@ -114,6 +114,20 @@ impl Review {
         })
     }
 
+    /// Warns of, or refuses, a change of a job whose latest script was lost in a restore of the masters.
+    pub(super) fn require_consent_for_lost_script(&mut self, name: &str, has_consent: bool) {
+        let risk = "with another script, all steps lose their state, and sinks with a key can keep wrong rows";
+        match has_consent {
+            true => self.warnings.push(format!(
+                "the restored scheduler does not know the script that wrote the job's state; {risk}"
+            )),
+            false => self.refuse(format!(
+                "`{name}` was not changed, because the restored scheduler does not know the script that wrote its \
+                 state. First submit the file and the flags with which the job last ran. Or add --allow-state-loss: {risk}"
+            )),
+        }
+    }
+
     /// Records a reason to refuse the change. The first one is reported.
     pub(super) fn refuse(&mut self, reason: String) {
         self.refusal.get_or_insert(reason);
@@ -131,7 +145,13 @@ impl Proposal<'_> {
             Some(StartPoint::WITHOUT_STATE) => None,
             Some(StartPoint::Savepoint(savepoint)) => Some(&*savepoint.manifest),
         };
-        let old = start.and_then(|manifest| self.lineage.author_of(manifest));
+        // After a restore of the masters, the workers continue from a later snapshot than the entry names.
+        let lost = self
+            .lineage
+            .lost_since(self.entry)
+            .filter(|_| self.after.begin.is_none());
+        let written_by = lost.or(start.and_then(attempt_of));
+        let old = written_by.and_then(|attempt| self.lineage.script_of(attempt));
         let current = script::program(&self.before.versions);
         // Only the workers can check the state of a Rust job.
         let stays_program = current == Program::Own && new == Program::Own;
@@ -142,7 +162,8 @@ impl Proposal<'_> {
         let pending = self.lineage.pending(self.entry);
         let continued = pending.filter(|_| keeps_script);
         let has_consent = self.allow_state_loss || continued.is_some_and(|migration| migration.allow_state_loss);
-        let changes_script = start.is_some() && old.map_or(!keeps_script && !stays_program, |old| *old != new);
+        let has_state = start.is_some() || lost.is_some();
+        let changes_script = has_state && old.map_or(!keeps_script && !stays_program, |old| *old != new);
 
         let plan = match plans.plan(&new) {
             // An unchanged restart is left to the workers, which may have connectors that the scheduler lacks.
@@ -177,6 +198,8 @@ impl Proposal<'_> {
                      to accept that, add --allow-state-loss"
                 ));
             }
+        } else if lost.is_some() && old.is_none() && !stays_program && (changes_script || has_consent) {
+            review.require_consent_for_lost_script(name, has_consent);
         } else if changes_script {
             let reason = "the snapshot was not written by a script that can be compared with the new one";
             match has_consent {

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use proffer_control_api::changes::{ChangeLog, ChangeState, Verdict};
+use proffer_sdk::proto::internal::restore;
 use proffer_stream_engine::state::manifest::attempt_of;
 use serde::{Deserialize, Serialize};
 
 use super::lineage::Lineage;
 use super::record::{Millis, Record};
 use super::releases::Release;
-use super::script::ScriptFacts;
+use super::script::{self, ScriptFacts};
 use super::spec::JobSpec;
 use super::state_host::StateHost;
 use super::worker_options::WorkerOptions;
@@ -130,6 +131,17 @@ impl From<Record> for StoredJob {
 }
 
 impl StoredJob {
+    /// The checksum of the job's definition, by which the labels of its workers name it.
+    pub(super) fn checksum(&self) -> u32 {
+        restore::checksum(&(self.record.spec(), &self.options))
+    }
+
+    /// Completes the lineage, if the job's definition is the one that a restore of the masters has lost.
+    pub(super) fn recognize_lost_script(&mut self) {
+        let program = script::program(&self.record.versions);
+        self.lineage.recognize(self.checksum(), program);
+    }
+
     /// The specification and options with which the last attempt was launched, as far as they are known.
     pub(super) fn launched(&self) -> (&JobSpec, &WorkerOptions) {
         let running = self.record.attempt.as_ref().map(|attempt| attempt.program_version);

@@ -278,6 +278,18 @@ impl Site {
         self.wait_for_output(name).await
     }
 
+    /// Updates a streaming job to another script than that of its state, which the scheduler does not know.
+    async fn update_with_warning(&self, name: &str) -> anyhow::Result<()> {
+        let command = self.expand(&format!("stream update {} --allow-state-loss", stream_file(name)));
+        let (output, messages) = succeed(&self.masters, &Vec::from_iter(command.split(' '))).await?;
+        let text = output + &messages;
+        ensure!(
+            text.contains("lose their state") && !text.contains("unchanged"),
+            "{text}"
+        );
+        Ok(())
+    }
+
     async fn stop(mut self) -> anyhow::Result<()> {
         self.scheduler.kill();
         self.cluster.stop().await
@@ -985,17 +997,58 @@ async fn the_script_of_the_backup_needs_consent_to_run_on_the_state_of_another()
         .await?;
     }
 
-    site.run(&format!("stream update {} --allow-state-loss", stream_file("returned")))
-        .await?;
-    site.wait_for_output("returned").await?;
-    // The scheduler now knows the script of the state, so the backup's script needs no consent.
-    site.stream("returned", 1).await?;
-    for name in ["recreated", "updated"] {
-        site.write_stream(name, 1, "rate = 10")?;
-        site.run(&format!("stream update {} --allow-state-loss", stream_file(name)))
-            .await?;
+    // The newer script needs no consent, and after it neither does the backup's.
+    for name in ["recreated", "returned"] {
+        site.stream(name, 2).await?;
+        site.stream(name, 1).await?;
     }
+    site.write_stream("updated", 1, "rate = 10")?;
+    site.update_with_warning("updated").await?;
     for name in jobs {
+        site.wait_for_output(name).await?;
+        site.wait_for_exact_output(name).await?;
+    }
+    site.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by .ci/run master"]
+async fn a_change_of_a_held_streaming_job_is_reviewed_against_its_latest_script() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut site = Site::start("latest_script", "streaming --store=DIR/store", "stream ls").await?;
+    for name in ["renamed", "third", "twice"] {
+        site.stream(name, 1).await?;
+    }
+    site.run("masters backup DIR/backup").await?;
+    for name in ["added", "third", "twice"] {
+        site.stream(name, 2).await?;
+    }
+    // Another name for the source drops its position, so this update would be refused against the backup's script.
+    let script = std::fs::read_to_string(site.shared.join("renamed.sql"))?;
+    site.write("renamed.sql", &script.replace(" numbers", " others"))?;
+    site.run(&format!("stream update {} --allow-state-loss", stream_file("renamed")))
+        .await?;
+    site.wait_for_output("renamed").await?;
+
+    site.restore().await?;
+    let jobs = ["added", "renamed", "third", "twice"];
+    let held = jobs.map(|name| format!("streaming/{name}"));
+    site.wait_for_holds(&held.each_ref().map(String::as_str)).await?;
+    for name in ["added", "third"] {
+        site.write_stream(name, 3, "rate = 10")?;
+        let updated = site.run(&format!("stream update {}", stream_file(name))).await;
+        let refusal = updated.err().context("a third script was accepted")?;
+        ensure!(refusal.to_string().contains("First submit the file"), "{refusal}");
+        ensure!(site.holds().await?.contains_key(&format!("streaming/{name}")));
+        site.update_with_warning(name).await?;
+    }
+    site.follow("streaming/renamed", "stream update", &stream_file("renamed"))
+        .await?;
+    site.wait_for_output("renamed").await?;
+    site.run("stream update DIR/twice.sql --cpus 0.2 --epoch-ms 200")
+        .await?;
+    site.stream("twice", 3).await?;
+    for name in ["added", "third", "twice"] {
         site.wait_for_output(name).await?;
         site.wait_for_exact_output(name).await?;
     }

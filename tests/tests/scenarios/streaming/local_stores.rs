@@ -106,8 +106,11 @@ fn a_job_waits_for_the_host_with_its_state_until_the_directory_is_copied() -> an
         submit(site, "job", 1).await?;
         continues(site, "job").await?;
         shows(site, "job", &format!("the job stays on {} and", site.ip("a1"))).await?;
-        let status = site.user.run(&["status", "--json"]).await?.stdout;
-        ensure!(status.contains("job-local-state"), "{status}");
+        until("the note", async || {
+            let status = site.user.run(&["status", "--json"]).await?;
+            Ok(status.stdout.contains("job-local-state"))
+        })
+        .await?;
 
         // The scheduler tries the other host, where the worker finds no snapshot.
         change_agent(site, "reactivate", "a2").await?;
