@@ -175,8 +175,7 @@ impl Draft {
         record.former_planners = previous.former_planners;
 
         self.job.options = definition.options.clone();
-        self.job.lineage.set_migration(None);
-        self.job.lineage.diverged_after = Some(entry.attempt);
+        self.job.lineage.discard_state(entry);
         let rollout = &mut self.job.rollout;
         rollout.trial = None;
         rollout.state_bytes = 0;

@@ -119,6 +119,13 @@ impl Lineage {
         }
     }
 
+    /// Records that the job starts again without the state in `entry`, and without that of a lost attempt.
+    pub(super) fn discard_state(&mut self, entry: &CommitEntry) {
+        self.migration = None;
+        self.lost = None;
+        self.diverged_after = Some(entry.attempt);
+    }
+
     /// Learns the script of the lost attempt, if `checksum` is that of its definition.
     pub(super) fn recognize(&mut self, checksum: u32, program: Program) {
         let lost = self.lost.filter(|lost| lost.checksum == checksum);
@@ -131,6 +138,17 @@ impl Lineage {
     pub(super) fn lost_since(&self, entry: &CommitEntry) -> Option<u64> {
         let written_by = entry.manifest.as_deref().and_then(attempt_of).unwrap_or(0);
         self.lost.map(|lost| lost.number).filter(|lost| written_by <= *lost)
+    }
+
+    /// The script that wrote the latest snapshot, if it is known. After a restore, that can be later than `entry`.
+    pub(super) fn latest_author(&self, entry: &CommitEntry) -> Option<&Program> {
+        let author = entry.manifest.as_deref().map(|path| self.author_of(path));
+        match (author, self.lost_since(entry)) {
+            // The workers have corrected the entry, to a commit of an attempt before the lost one.
+            (Some(None), _) => None,
+            (_, Some(lost)) => self.script_of(lost),
+            (author, None) => author.flatten(),
+        }
     }
 
     /// The change that the snapshot in `entry` has not undergone yet.
@@ -382,11 +400,16 @@ mod tests {
         for attempt in 4..7 {
             lineage.record_launch(&entry(attempt, 1, None), Some(attempt - 1), &script("c"), false);
         }
-        assert_eq!(lineage.lost_since(&entry(7, 3, None)), Some(3));
-        assert_eq!(lineage.script_of(3), Some(&script("b")));
+        let authors = [1, 2, 3, 6].map(|written_by| lineage.latest_author(&entry(7, written_by, None)).cloned());
+        assert_eq!(
+            authors,
+            [Some("b"), None, Some("b"), Some("c")].map(|text| text.map(script))
+        );
 
         lineage.record_launch(&entry(7, 6, None), Some(6), &script("c"), false);
         assert_eq!(known(&lineage), [6, 7]);
+        lineage.discard_state(&entry(7, 6, None));
+        assert_eq!(lineage.lost_since(&CommitEntry::default()), None);
     }
 
     #[test]

@@ -145,13 +145,13 @@ impl Proposal<'_> {
             Some(StartPoint::WITHOUT_STATE) => None,
             Some(StartPoint::Savepoint(savepoint)) => Some(&*savepoint.manifest),
         };
-        // After a restore of the masters, the workers continue from a later snapshot than the entry names.
-        let lost = self
-            .lineage
-            .lost_since(self.entry)
-            .filter(|_| self.after.begin.is_none());
-        let written_by = lost.or(start.and_then(attempt_of));
-        let old = written_by.and_then(|attempt| self.lineage.script_of(attempt));
+        let (old, is_restored) = match self.after.begin {
+            None => (
+                self.lineage.latest_author(self.entry),
+                self.lineage.lost_since(self.entry).is_some(),
+            ),
+            Some(_) => (start.and_then(|manifest| self.lineage.author_of(manifest)), false),
+        };
         let current = script::program(&self.before.versions);
         // Only the workers can check the state of a Rust job.
         let stays_program = current == Program::Own && new == Program::Own;
@@ -162,7 +162,7 @@ impl Proposal<'_> {
         let pending = self.lineage.pending(self.entry);
         let continued = pending.filter(|_| keeps_script);
         let has_consent = self.allow_state_loss || continued.is_some_and(|migration| migration.allow_state_loss);
-        let has_state = start.is_some() || lost.is_some();
+        let has_state = start.is_some() || is_restored;
         let changes_script = has_state && old.map_or(!keeps_script && !stays_program, |old| *old != new);
 
         let plan = match plans.plan(&new) {
@@ -198,7 +198,7 @@ impl Proposal<'_> {
                      to accept that, add --allow-state-loss"
                 ));
             }
-        } else if lost.is_some() && old.is_none() && !stays_program && (changes_script || has_consent) {
+        } else if is_restored && old.is_none() && !stays_program && (changes_script || has_consent) {
             review.require_consent_for_lost_script(name, has_consent);
         } else if changes_script {
             let reason = "the snapshot was not written by a script that can be compared with the new one";
